@@ -6,7 +6,7 @@ metadata:
   name: {{ .Release.Name }}-mounter
   namespace: {{ .Release.Namespace }}
 spec:
-  # All mounts of a node end with this pod. So an upgrade leaves it alone; delete it when its node is drained.
+  # All mounts of a node exit with this pod. So an upgrade leaves it alone; delete it when its node is drained.
   updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {{- $labels | nindent 6 }}

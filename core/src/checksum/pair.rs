@@ -1,30 +1,65 @@
 //! The SHA-256 (FIPS 180-4) of two whole blocks of a chunk at once.
 //!
-//! Each round of SHA-256 depends on the previous one, so the SHA instructions of x86-64 are idle half of the time. Interleaving the rounds of a second block fills that time, which no library does. Other processors use `sha2`, and the tests compare against it.
+//! Each round of SHA-256 depends on the previous one, so the SHA instructions of x86-64 are idle
+//! half of the time. Interleaving the rounds of a second block fills that time, which no library
+//! does. Other processors use `sha2`, and the tests compare against it.
+//!
+//! Each process compares this code with `sha2` before it hashes its first pair, and falls back to
+//! `sha2` if they disagree.
 
 use super::Digest;
 use crate::limit::BLOCK_BYTES;
+use std::sync::LazyLock;
 
 /// The size of two blocks, in bytes.
 pub const PAIR_BYTES: usize = 2 * BLOCK_BYTES as usize;
 
+/// A function that returns the SHA-256 of each half of its input.
+type Kernel = fn(&[u8; PAIR_BYTES]) -> [Digest; 2];
+
 /// Returns the SHA-256 of each half.
 pub(super) fn digests(pair: &[u8; PAIR_BYTES]) -> [Digest; 2] {
-    let (first, second) = pair.split_at(PAIR_BYTES / 2);
-    // Debug builds use `sha2`, which is always optimised. Unoptimised intrinsics would be far slower.
+    static KERNEL: LazyLock<Kernel> = LazyLock::new(choose_kernel);
+    KERNEL(pair)
+}
+
+/// Returns the fastest kernel that works on this machine.
+fn choose_kernel() -> Kernel {
+    // Debug builds use `sha2`, which is always optimised. Unoptimised intrinsics would be far
+    // slower.
     #[cfg(target_arch = "x86_64")]
     if !cfg!(debug_assertions)
-        && let Some(digests) = x86::try_digests([first, second])
+        && let Some(kernel) = x86::detect()
+        && passes_self_check(kernel)
     {
-        return digests;
+        return kernel;
     }
 
+    library_digests
+}
+
+/// The portable kernel, which uses `sha2`.
+fn library_digests(pair: &[u8; PAIR_BYTES]) -> [Digest; 2] {
+    let (first, second) = pair.split_at(PAIR_BYTES / 2);
     [Digest::of(first), Digest::of(second)]
+}
+
+/// Returns true if `kernel` agrees with `sha2` on a sample.
+///
+/// Checksums are stored permanently. If a compiler, processor or emulator broke the kernel, the
+/// chunks written here would look damaged everywhere else.
+#[cfg(any(target_arch = "x86_64", test))]
+fn passes_self_check(kernel: Kernel) -> bool {
+    // Knuth's multiplicative hash makes the bytes irregular, and the two halves different.
+    let sample: Vec<u8> = (0..2 * BLOCK_BYTES).map(|index| (index.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
+    let pair = sample.first_chunk().expect("the sample has two blocks");
+
+    kernel(pair) == library_digests(pair)
 }
 
 #[cfg(target_arch = "x86_64")]
 mod x86 {
-    use super::{BLOCK_BYTES, Digest};
+    use super::{BLOCK_BYTES, Digest, Kernel, PAIR_BYTES};
     use std::arch::x86_64::*;
 
     /// FIPS 180-4, section 4.2.2.
@@ -46,21 +81,25 @@ mod x86 {
     /// The working variables, packed for the SHA instructions: (A, B, E, F) and (C, D, G, H).
     type State = (__m128i, __m128i);
 
-    /// Hashes both blocks, or returns `None` if the processor lacks the SHA instructions.
-    ///
-    /// Each block must be [`BLOCK_BYTES`] long.
+    /// Returns the kernel, or `None` if the processor lacks its instructions.
     #[allow(unsafe_code, reason = "calls code for processor features that it has detected")]
-    pub(super) fn try_digests(blocks: [&[u8]; 2]) -> Option<[Digest; 2]> {
+    pub(super) fn detect() -> Option<Kernel> {
+        if !is_x86_feature_detected!("sha") || !is_x86_feature_detected!("sse4.1") {
+            return None;
+        }
+
         // SAFETY: the processor has the features that `digests` enables. SSE4.1 includes SSSE3.
-        (is_x86_feature_detected!("sha") && is_x86_feature_detected!("sse4.1")).then(|| unsafe { digests(blocks) })
+        Some(|pair| unsafe { digests(pair) })
     }
 
     #[target_feature(enable = "sha,sse4.1")]
-    fn digests([first, second]: [&[u8]; 2]) -> [Digest; 2] {
+    fn digests(pair: &[u8; PAIR_BYTES]) -> [Digest; 2] {
+        let (first, second) = pair.split_at(PAIR_BYTES / 2);
         let [a, b, c, d, e, f, g, h] = INITIAL_STATE.map(u32::cast_signed);
         let mut states = [(_mm_set_epi32(a, b, e, f), _mm_set_epi32(c, d, g, h)); 2];
 
-        // Both blocks end with the same padding: a one bit, zeros, and the length in bits (FIPS 180-4, section 5.1.1).
+        // Both blocks end with the same padding: a one bit, zeros, and the length in bits (FIPS
+        // 180-4, section 5.1.1).
         let mut padding = [0; 64];
         padding[0] = 0x80;
         padding[56..].copy_from_slice(&(8 * u64::from(BLOCK_BYTES)).to_be_bytes());
@@ -89,7 +128,8 @@ mod x86 {
     fn compress(before: [State; 2], mut words: [[__m128i; 4]; 2]) -> [State; 2] {
         let mut states = before;
 
-        // Unroll the loop with a macro. The compiler does not unroll one of this size, and would move all words to other registers in each step.
+        // Unroll the loop with a macro. The compiler does not unroll one of this size, and would
+        // move all words to other registers in each step.
         macro_rules! steps {
             ($($step:literal)+) => {$(
                 for ((abef, cdgh), words) in states.iter_mut().zip(&mut words) {
@@ -117,15 +157,37 @@ mod x86 {
         let pairs = [ab, cd, _mm_extract_epi64::<0>(abef), _mm_extract_epi64::<0>(cdgh)].map(i64::to_be_bytes);
         Digest(pairs.as_flattened().try_into().expect("four times eight bytes"))
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
 
     #[test]
-    fn two_blocks_at_once_have_the_digests_of_the_library() {
-        let block = BLOCK_BYTES as usize;
-        let bytes: Vec<u8> = (0..3 * BLOCK_BYTES).map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
+    fn the_self_check_rejects_a_kernel_that_confuses_the_halves() {
+        assert!(passes_self_check(library_digests));
+        assert!(!passes_self_check(|pair| [library_digests(pair)[0]; 2]));
+        assert!(!passes_self_check(|pair| [library_digests(pair)[1]; 2]));
+    }
 
-        for blocks in [[&bytes[..block], &bytes[block + 3..][..block]], [&vec![0; block], &vec![0xFF; block]]] {
-            let Some(digests) = try_digests(blocks) else { return println!("skipped: no SHA instructions") };
-            assert_eq!(digests, blocks.map(Digest::of));
-        }
+    #[test]
+    #[cfg(target_arch = "x86_64")]
+    fn two_blocks_at_once_have_the_digests_of_the_library() {
+        use proptest::collection::vec;
+        use proptest::prelude::*;
+
+        let Some(kernel) = x86::detect() else { return println!("skipped: no SHA instructions") };
+        assert!(passes_self_check(kernel));
+
+        // Each block repeats a pattern of its own. Zeros and ones are the extremes for carries.
+        let pattern = || prop_oneof![1 => Just(vec![0]), 1 => Just(vec![0xFF]), 4 => vec(any::<u8>(), 1..2000)];
+        proptest!(|(first in pattern(), second in pattern(), misalignment in 0..64_usize)| {
+            let mut buffer = vec![0; misalignment];
+            buffer.extend(first.iter().cycle().take(PAIR_BYTES / 2));
+            buffer.extend(second.iter().cycle().take(PAIR_BYTES / 2));
+
+            let pair = buffer.last_chunk().unwrap();
+            prop_assert_eq!(kernel(pair), library_digests(pair));
+        });
     }
 }

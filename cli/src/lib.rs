@@ -1,10 +1,10 @@
 //! `dfs-cli`: file commands, the node daemon and the launcher of local clusters in one program.
 //!
-//! This is a library so that tests can build the same program with [`main`]. Each command has its own file in
-//! `verb/` or `lab/`.
+//! This is a library so that tests can build the same program with [`main`]. Each command has its
+//! own file in `verb/` or `lab/`.
 //!
-//! Deliberately absent: functions that other client programs need too (`dfs-client`), and the behaviour of nodes
-//! (`dfs-nodes` and the crates below it).
+//! Deliberately absent: functions that other client programs need too (`dfs-client`), and the
+//! behaviour of nodes (`dfs-nodes` and the crates below it).
 
 mod command;
 mod local;
@@ -81,10 +81,17 @@ fn run_command() -> Result<(), Failure> {
             // Let clap print its message, in colour, unless the message quotes an invitation.
             let text = error.to_string();
             let redacted_text = pasted_invitation::hide(&error.to_string());
-            let _ = if redacted_text == text { error.print() } else { write!(std::io::stderr(), "{redacted_text}") };
+            let _ = if redacted_text == text {
+                error.print()
+            } else {
+                write!(std::io::stderr(), "{redacted_text}")
+            };
             Err(Failure::new(FailureKind::Usage, ""))
         }
         // Clap also returns the output of --help and --version as an error.
-        Err(help) => StandardOutput.flush().and_then(|()| help.print()).map_err(|cause| Failure::output(&cause)),
+        Err(help) => StandardOutput
+            .flush()
+            .and_then(|()| help.print())
+            .map_err(|cause| Failure::output(&cause)),
     }
 }

@@ -16,14 +16,14 @@ pub mod s3;
 use crate::verb::lab::{cluster, sim};
 use access::{grant, groups, users, whoami};
 use admin::{
-    dashboard, df, erasure, events, fsck, give_up, locks, meta, mirror, nodes, rebalance, settings, status, top,
-    upgrade, why,
+    dashboard, df, erasure, events, fsck, give_up, locks, meta, mirror, nodes, rebalance, settings,
+    status, top, upgrade, why,
 };
 use clap::Subcommand;
 use dfs_client::failure::Failure;
 use file::{
-    abort, append, cat, copy, delete, directory, download, du, list, mount, r#move, purge, quota, replication,
-    snapshot, stat, sync, umount, undelete, upload, verify,
+    abort, append, cat, copy, delete, directory, download, du, list, mount, r#move, purge, quota,
+    replication, snapshot, stat, sync, umount, undelete, upload, verify,
 };
 use lab::{bench, chaos, demo};
 use machine::{disks, doctor, init, invite, join, leave, serve, set_address};

@@ -35,14 +35,17 @@ pub async fn increment(client: &Client) -> Result<u64, Box<dyn Error>> {
     }
 
     for attempt in 0..TRIES_MAX {
-        // `file` names one revision. The read returns that revision, and the write fails if there is a newer one.
+        // `file` names one revision. The read returns that revision, and the write fails if there
+        // is a newer one.
         let file = client.tree().stat(FileName::new(NAME)?).await?;
         let bytes = client.download(&file, &DownloadRequest::default())?.read_all().await?;
         let next = str::from_utf8(&bytes)?.parse::<u64>()? + 1;
 
         match client.overwrite(&file, 0, next.to_string().as_bytes()).await {
             Ok(_) => return Ok(next),
-            Err(ClientError::Replaced { .. }) => tokio::time::sleep(Duration::from_millis(10 << attempt)).await,
+            Err(ClientError::Replaced { .. }) => {
+                tokio::time::sleep(Duration::from_millis(10 << attempt)).await
+            }
             // After a timeout, the write may have taken effect. A retry could then count twice.
             Err(error) => return Err(error.into()),
         }

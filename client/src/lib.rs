@@ -17,24 +17,29 @@
 //! # }
 //! ```
 //!
-//! Metadata nodes store the names of files and the locations of their chunks; storage nodes store the chunks. A
-//! [`Client`] finds the leader of the metadata nodes, splits files into chunks, and streams the chunks to and from
-//! storage nodes. If a storage node is down, slow or returns wrong bytes, the client switches to another one.
+//! Metadata nodes store the names of files and the locations of their chunks; storage nodes store
+//! the chunks. A [`Client`] finds the leader of the metadata nodes, splits files into chunks, and
+//! streams the chunks to and from storage nodes. If a storage node is down, slow or returns wrong
+//! bytes, the client switches to another one.
 //!
-//! A file is durable once its upload has returned. Every byte that a [`FileReader`] delivers has been checked. The
-//! memory of a transfer is bounded, whatever the size of the file.
+//! A file is durable once its upload has returned. Every byte that a [`FileReader`] delivers has
+//! been checked. The memory of a transfer is bounded, whatever the size of the file.
 //!
-//! [`Client::upload`] and [`Client::download`] take options, such as the number of copies or the range to read. An
-//! upload reads its bytes from a [`Source`]: a file, a pipe, a reader, memory or a type of your own.
+//! [`Client::upload`] and [`Client::download`] take options, such as the number of copies or the
+//! range to read. An upload reads its bytes from a [`Source`]: a file, a pipe, a reader, memory or
+//! a type of your own.
 //!
-//! The crate has three layers, each in its own folder. A layer imports only those before it in this list (ADR 0070).
+//! The crate has three layers, each in its own folder. A layer imports only those before it in this
+//! list (ADR 0070).
 //!
 //! 1. `files` is the library for files: [`Client`], [`Tree`], sessions, snapshots and objects.
-//! 2. `admin` has administration and long jobs: [`Admin`], [`Users`], [`Mirrors`], restores and verification.
-//! 3. `operator` produces text and JSON for operators. A [`report`] describes files or the cluster, and a
-//!    [`diagnosis`] says whether the cluster is healthy.
+//! 2. `admin` has administration and long jobs: [`Admin`], [`Users`], [`Mirrors`], restores and
+//!    verification.
+//! 3. `operator` produces text and JSON for operators. A [`report`] describes files or the cluster,
+//!    and a [`diagnosis`] says whether the cluster is healthy.
 //!
-//! The first two layers return typed errors, such as [`ClientError`]. The module [`failure`] adds advice to them.
+//! The first two layers return typed errors, such as [`ClientError`]. The module [`failure`] adds
+//! advice to them.
 //!
 //! Deliberately absent: actors, databases, arguments and terminals.
 
@@ -51,21 +56,23 @@ pub use operator::{diagnosis, failure, local_file, naming, rate_limit, report, w
 pub use admin::access::{Grants, Users};
 pub use admin::access_key::AccessKeys;
 pub use admin::cluster::{
-    Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, LastCopies, Leaderless, LostReference, MemberDescriptions,
-    MetadataCheck, NodeChoice, NodeLookupError, NodeReport, PrecautionError, PreparedDescent, ReferencesAtRisk,
-    UpgradeStatus,
+    Admin, ClusterNodes, DrainProgress, InvalidNodeChoice, LastCopies, Leaderless, LostReference,
+    MemberDescriptions, MetadataCheck, NodeChoice, NodeLookupError, NodeReport, PrecautionError,
+    PreparedDescent, ReferencesAtRisk, UpgradeStatus,
 };
 pub use admin::invitation::{InvalidInvitation, Invitation};
 pub use admin::joining::Joining;
 pub use admin::mirror::{
-    ComparedBytes, DescribeMirrorError, MirrorDifference, MirrorError, MirrorRunner, MirrorVerification, Mirrors,
-    RoundLimits, RoundProgress, TargetOptions,
+    ComparedBytes, DescribeMirrorError, MirrorDifference, MirrorError, MirrorRunner,
+    MirrorVerification, Mirrors, RoundLimits, RoundProgress, TargetOptions,
 };
 pub use admin::references::{AppliedReplication, KeptCopies, ReferenceListing};
 pub use admin::restoring::{EarlierOperation, Restoration, RestoreScope};
 pub use admin::rollback::{IncompleteRollback, Rollback, RollbackRequest};
 pub use admin::selection::Selection;
-pub use admin::verification::{AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport};
+pub use admin::verification::{
+    AffectedFile, CopyCounts, CopyProblems, Verification, VerificationReport,
+};
 pub use files::bucket::Buckets;
 pub use files::client::Client;
 pub use files::copying::CopiedFiles;
@@ -92,6 +99,8 @@ pub use dfs_core::name::{FileName, NameBytes};
 pub use dfs_core::range::ByteRange;
 pub use dfs_core::time::WallTime;
 pub use dfs_core::unit::ChunkSize;
-pub use dfs_core::wire::metadata::{FileInfo, FilePath, FileTarget, Principal, Right, Rights, Signer};
+pub use dfs_core::wire::metadata::{
+    FileInfo, FilePath, FileTarget, Principal, Right, Rights, Signer,
+};
 pub use dfs_transport::identity::Identity;
 pub use dfs_transport::world::World;

@@ -1,7 +1,7 @@
 //! Shared code of the operator tools: reports, diagnoses, advice, names and local files.
 //!
-//! This is the top layer of the crate. It turns the values and errors of `files` and `admin` into sentences and JSON,
-//! and is the only layer that names the commands of `dfs-cli`.
+//! This is the top layer of the crate. It turns the values and errors of `files` and `admin` into
+//! sentences and JSON, and is the only layer that names the commands of `dfs-cli`.
 //!
 //! Deliberately absent: printing, and exit codes.
 

@@ -6,7 +6,8 @@ use crate::admin::cluster::NodeReport;
 use dfs_core::build::{Build, GitCommit, Version};
 use dfs_core::capacity::UsableSpace;
 use dfs_core::id::{
-    BlobNumber, ClusterId, CommitNumber, Incarnation, InodeId, NodeId, NodeName, OperationId, Role, StoreId,
+    BlobNumber, ClusterId, CommitNumber, Incarnation, InodeId, NodeId, NodeName, OperationId, Role,
+    StoreId,
 };
 use dfs_core::liveness::{HealthCause, HealthChange};
 use dfs_core::name::FileName;
@@ -68,7 +69,12 @@ pub fn trash_item(entry: ListEntry, reason: RemovalReason) -> DeletedFile {
 pub fn report(name: &str) -> NodeReport {
     let name: NodeName = name.parse().unwrap();
     let failure = ActorFailure { ago_ms: 61_000, reason: "disk full".to_owned() };
-    let actor = ActorInfo { name: "RaftActor".to_owned(), running: true, restarts: 2, last_failure: Some(failure) };
+    let actor = ActorInfo {
+        name: "RaftActor".to_owned(),
+        running: true,
+        restarts: 2,
+        last_failure: Some(failure),
+    };
 
     let description = NodeDescription {
         issuer: None,
@@ -84,7 +90,11 @@ pub fn report(name: &str) -> NodeReport {
         actor_restarts: 2,
         uptime_ms: 5_000,
         actors: vec![actor],
-        process: Some(ProcessUsage { cpu_ms: 100, resident_bytes: 1 << 20, resident_peak_bytes: 2 << 20 }),
+        process: Some(ProcessUsage {
+            cpu_ms: 100,
+            resident_bytes: 1 << 20,
+            resident_peak_bytes: 2 << 20,
+        }),
         work: NodeWork {
             received_bytes: 0,
             sent_bytes: 1000,
@@ -125,7 +135,11 @@ pub fn storage_node(node: u64) -> StorageNodeInfo {
         address: address(node),
         incarnation: Incarnation(4),
         store: StoreId(1),
-        build: Build { version: Version([1, 2, 3]), commit: GitCommit::parse("8d6aba2c31"), ..Build::default() },
+        build: Build {
+            version: Version([1, 2, 3]),
+            commit: GitCommit::parse("8d6aba2c31"),
+            ..Build::default()
+        },
         health: Health::Unknown,
         mode: NodeMode::Active,
         silent_ms: None,
@@ -138,8 +152,10 @@ pub fn storage_node(node: u64) -> StorageNodeInfo {
 
 /// Returns the summary of a cluster with two unhealthy nodes of each role.
 pub fn summary() -> ClusterSummary {
-    let node_address =
-        |node: u64, port: u16| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], port).into() };
+    let node_address = |node: u64, port: u16| NodeAddress {
+        node: NodeId(node),
+        address: ([127, 0, 0, 1], port).into(),
+    };
 
     let silent_node = MetadataNodeInfo {
         host: Default::default(),
@@ -152,8 +168,12 @@ pub fn summary() -> ClusterSummary {
         differs: false,
         fault: None,
     };
-    let diverged_node =
-        MetadataNodeInfo { address: node_address(1, 7001), silent_ms: Some(10), differs: true, ..silent_node.clone() };
+    let diverged_node = MetadataNodeInfo {
+        address: node_address(1, 7001),
+        silent_ms: Some(10),
+        differs: true,
+        ..silent_node.clone()
+    };
 
     let death = HealthChange {
         at: ClusterTime(51_000),
@@ -244,7 +264,8 @@ pub fn address(node: u64) -> NodeAddress {
 /// Returns the sorted names in a local directory.
 pub fn names(directory: &std::path::Path) -> Vec<String> {
     let entries = std::fs::read_dir(directory).expect("the directory is readable").flatten();
-    let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    let mut names: Vec<String> =
+        entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
     names
 }

@@ -1,19 +1,23 @@
 //! Measures how long repair planning can pause the metadata leader.
 //!
-//! Each step runs with its largest possible input, in a cluster of 1,000 storage nodes of which one is dead.
+//! Each step runs with its largest possible input, in a cluster of 1,000 storage nodes of which one
+//! is dead.
 //!
-//! The number of stored chunks does not matter, because the leader never plans more than two pages of groups at once.
+//! The number of stored chunks does not matter, because the leader never plans more than two pages
+//! of groups at once.
 //!
 //! Run it with `cargo bench -p dfs-core`.
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 
 use dfs_core::checksum::Digest;
-use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, Incarnation, NodeId};
+use dfs_core::id::{
+    BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, Incarnation, NodeId,
+};
 use dfs_core::limit::{REPAIR_BACKLOG_MAX, REPAIR_PAGE_MAX};
 use dfs_core::repair::{
-    ChunkFacts, ClusterView, CopyFacts, FileStatus, GroupFacts, KnownNodes, NodeFacts, OrderLeases, RepairBacklog,
-    assess, plan,
+    ChunkFacts, ClusterView, CopyFacts, FileStatus, GroupFacts, KnownNodes, NodeFacts, OrderLeases,
+    RepairBacklog, assess, plan,
 };
 use dfs_core::time::ClusterTime;
 use dfs_core::wire::metadata::Health;
@@ -48,10 +52,14 @@ fn nodes() -> KnownNodes {
 
 /// Returns a full group. Each chunk has one replica on the dead node and two on live nodes.
 fn group(blob: u64) -> GroupFacts {
-    let replica_on = |node| CopyFacts { node: NodeId(node), counts: true, verified: false, bad: None };
+    let replica_on =
+        |node| CopyFacts { node: NodeId(node), counts: true, verified: false, bad: None };
     let live_node = 2 + blob % (NODES - 2);
     let chunk = |index| ChunkFacts {
-        chunk: ChunkId { blob: BlobId { number: BlobNumber(blob), random: 1 }, index: ChunkIndex(index) },
+        chunk: ChunkId {
+            blob: BlobId { number: BlobNumber(blob), random: 1 },
+            index: ChunkIndex(index),
+        },
         epoch: Epoch(1),
         checksum: Digest::of(&[]),
         length: 4 << 20,
@@ -89,8 +97,10 @@ fn measure<T>(step: &str, mut input: impl FnMut() -> T, mut run: impl FnMut(&mut
 fn main() {
     let nodes = nodes();
     let page = u64::try_from(2 * REPAIR_PAGE_MAX).unwrap_or(u64::MAX);
-    let groups: Vec<(GroupFacts, Duration)> = (1..=page).map(|blob| (group(blob), Duration::ZERO)).collect();
-    let view = ClusterView { nodes: &nodes, listened: true, now: NOW, time: ClusterTime(3_600_000) };
+    let groups: Vec<(GroupFacts, Duration)> =
+        (1..=page).map(|blob| (group(blob), Duration::ZERO)).collect();
+    let view =
+        ClusterView { nodes: &nodes, listened: true, now: NOW, time: ClusterTime(3_600_000) };
 
     let mut busy_leases = OrderLeases::default();
     let orders = plan(&groups, &view, &mut busy_leases).orders.len();

@@ -18,7 +18,8 @@ impl Backoff {
 
     /// Returns the wait after `failures` failures in a row.
     ///
-    /// The random number varies the wait by up to half, so that callers that failed together do not retry together.
+    /// The random number varies the wait by up to half, so that callers that failed together do not
+    /// retry together.
     #[must_use]
     pub fn after(&self, failures: u32, random: u64) -> Duration {
         let doublings = failures.saturating_sub(1).min(31);
@@ -44,7 +45,9 @@ mod tests {
     #[test]
     fn waits_double_up_to_their_bound() {
         let backoff = Backoff::new(40, 200);
-        let waits = |random| [0, 1, 2, 3, 4, u32::MAX].map(|failures| backoff.after(failures, random).as_millis());
+        let waits = |random| {
+            [0, 1, 2, 3, 4, u32::MAX].map(|failures| backoff.after(failures, random).as_millis())
+        };
         assert_eq!(waits(NO_JITTER), [40, 40, 80, 160, 200, 200]);
         assert_eq!(waits(0), [20, 20, 40, 80, 100, 100]);
         assert_eq!(waits(1000), [60, 60, 120, 240, 300, 300]);

@@ -1,7 +1,7 @@
 //! The version, the git commit and the format levels of a program, which nodes report.
 //!
-//! Only the executable knows its commit, and passes it in. So a new commit does not rebuild the libraries, and does not
-//! change a simulated run.
+//! Only the executable knows its commit, and passes it in. So a new commit does not rebuild the
+//! libraries, and does not change a simulated run.
 
 use crate::format::LevelRange;
 use serde::{Deserialize, Serialize};
@@ -29,10 +29,12 @@ pub struct Version(pub [u16; 3]);
 pub struct GitCommit([u8; 5]);
 
 impl GitCommit {
-    /// Reads the beginning of a commit id. Returns `None` if `id` does not begin with ten hexadecimal digits.
+    /// Reads the beginning of a commit id. Returns `None` if `id` does not begin with ten
+    /// hexadecimal digits.
     #[must_use]
     pub fn parse(id: &str) -> Option<GitCommit> {
-        let digits = id.get(..10).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
+        let digits =
+            id.get(..10).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
         let [_, _, _, bytes @ ..] = u64::from_str_radix(digits, 16).ok()?.to_be_bytes();
         Some(GitCommit(bytes))
     }
@@ -40,7 +42,11 @@ impl GitCommit {
 
 impl Default for Build {
     fn default() -> Build {
-        let parts = [env!("CARGO_PKG_VERSION_MAJOR"), env!("CARGO_PKG_VERSION_MINOR"), env!("CARGO_PKG_VERSION_PATCH")];
+        let parts = [
+            env!("CARGO_PKG_VERSION_MAJOR"),
+            env!("CARGO_PKG_VERSION_MINOR"),
+            env!("CARGO_PKG_VERSION_PATCH"),
+        ];
         let version = Version(parts.map(|part| part.parse().unwrap_or(u16::MAX)));
         Build { version, commit: None, levels: LevelRange::default() }
     }
@@ -75,8 +81,10 @@ mod tests {
 
     #[test]
     fn a_build_is_shown_with_its_commit_if_it_has_one() {
-        let shown =
-            |id| Build { version: Version([1, 20, 3]), commit: GitCommit::parse(id), ..Build::default() }.to_string();
+        let shown = |id| {
+            Build { version: Version([1, 20, 3]), commit: GitCommit::parse(id), ..Build::default() }
+                .to_string()
+        };
         assert_eq!(shown("00d6aba2c3ffff"), "1.20.3+00d6aba2c3");
         for no_commit in ["", "8d6aba2c3", "+d6aba2c31", "8d6aba2c3é"] {
             assert_eq!(shown(no_commit), "1.20.3");

@@ -1,8 +1,11 @@
 //! Usable space: how many more bytes of files fit, with replicas spread over failure domains.
 //!
-//! The total free space overstates this. A node stores at most one replica of a chunk, and each host, rack or zone must leave at least one replica for each of the others. So small disks limit the use of large ones.
+//! The total free space overstates this. A node stores at most one replica of a chunk, and each
+//! host, rack or zone must leave at least one replica for each of the others. So small disks limit
+//! the use of large ones.
 //!
-//! Only live nodes that stay in the cluster count. If there are fewer nodes than replicas, the result assumes one replica per node.
+//! Only live nodes that stay in the cluster count. If there are fewer nodes than replicas, the
+//! result assumes one replica per node.
 
 use crate::erasure::CodingTotals;
 use crate::id::NodeId;
@@ -37,10 +40,13 @@ impl UsableSpace {
     /// If coding `is_on`, assumes that future files will save the same fraction as the stored ones.
     #[must_use]
     pub fn with_coding(self, totals: CodingTotals, replication: u8, is_on: bool) -> UsableSpace {
-        // So far, the sizes treat every byte on disk as part of a replica. Replace the coded data's share with its real size.
-        let coded_as_replicas = (totals.coded_bytes + totals.parity_bytes) / u64::from(replication.max(1));
+        // So far, the sizes treat every byte on disk as part of a replica. Replace the coded data's
+        // share with its real size.
+        let coded_as_replicas =
+            (totals.coded_bytes + totals.parity_bytes) / u64::from(replication.max(1));
         let used_as_replicas = self.total_bytes - self.free_bytes;
-        let used = used_as_replicas + totals.coded_bytes - coded_as_replicas.min(totals.coded_bytes);
+        let used =
+            used_as_replicas + totals.coded_bytes - coded_as_replicas.min(totals.coded_bytes);
 
         let free_bytes = if is_on {
             let divisor = u128::from(used_as_replicas.max(coded_as_replicas));
@@ -89,12 +95,16 @@ pub fn usable(nodes: &[NodeSpace], replication: u8) -> UsableSpace {
     let replicas = usize::from(replication).min(nodes.len()).max(1);
     let domain_counts = Domains::count(&nodes.iter().map(|node| node.domains).collect::<Vec<_>>());
     // A failure domain must leave one replica for each other domain of its kind.
-    let layout = Layout { replicas_max: domain_counts.map(|count| (replicas + 1 - count.clamp(1, replicas)) as u64) };
+    let layout = Layout {
+        replicas_max: domain_counts.map(|count| (replicas + 1 - count.clamp(1, replicas)) as u64),
+    };
     let replicas = replicas as u64;
 
     let mut nodes: Vec<&NodeSpace> = nodes.iter().collect();
     nodes.sort_by_key(|node| node.domains.0);
-    let sum = |bytes: fn(&NodeSpace) -> u64| nodes.iter().map(|node| bytes(node)).fold(0, u64::saturating_add);
+    let sum = |bytes: fn(&NodeSpace) -> u64| {
+        nodes.iter().map(|node| bytes(node)).fold(0, u64::saturating_add)
+    };
     let available_bytes = sum(free_space);
 
     // Binary search for the largest size of which all replicas fit.
@@ -102,7 +112,9 @@ pub fn usable(nodes: &[NodeSpace], replication: u8) -> UsableSpace {
     let mut upper_bound = available_bytes / replicas;
     while free_bytes < upper_bound {
         let size = upper_bound - (upper_bound - free_bytes) / 2;
-        if layout.storable_bytes(&nodes, &DomainKind::ALL, size, &mut BTreeSet::new()) >= size * replicas {
+        if layout.storable_bytes(&nodes, &DomainKind::ALL, size, &mut BTreeSet::new())
+            >= size * replicas
+        {
             free_bytes = size;
         } else {
             upper_bound = size - 1;
@@ -113,7 +125,12 @@ pub fn usable(nodes: &[NodeSpace], replication: u8) -> UsableSpace {
     let stranded_bytes = available_bytes - free_bytes * replicas;
     let mut full_nodes = BTreeSet::new();
     if stranded_bytes > available_bytes / STRANDED_PART {
-        layout.storable_bytes(&nodes, &DomainKind::ALL, free_bytes.saturating_add(1), &mut full_nodes);
+        layout.storable_bytes(
+            &nodes,
+            &DomainKind::ALL,
+            free_bytes.saturating_add(1),
+            &mut full_nodes,
+        );
     }
 
     UsableSpace {
@@ -137,7 +154,9 @@ struct Layout {
 impl Layout {
     /// Returns how many bytes of replicas `nodes` can store for `size` bytes of files.
     ///
-    /// `nodes` must be sorted by failure domain. The function recurses through `kinds`, largest first. Each node whose free space limits the result is added to `full_nodes`, with that free space.
+    /// `nodes` must be sorted by failure domain. The function recurses through `kinds`, largest
+    /// first. Each node whose free space limits the result is added to `full_nodes`, with that free
+    /// space.
     fn storable_bytes(
         &self,
         nodes: &[&NodeSpace],
@@ -147,16 +166,24 @@ impl Layout {
     ) -> u64 {
         let Some((kind, smaller_kinds)) = kinds.split_first() else {
             // Within a host, each node stores at most one replica of the files.
-            full_nodes
-                .extend(nodes.iter().map(|node| (free_space(node), node.node)).filter(|(bytes, _)| *bytes < size));
-            return nodes.iter().map(|node| free_space(node).min(size)).fold(0, u64::saturating_add);
+            full_nodes.extend(
+                nodes
+                    .iter()
+                    .map(|node| (free_space(node), node.node))
+                    .filter(|(bytes, _)| *bytes < size),
+            );
+            return nodes
+                .iter()
+                .map(|node| free_space(node).min(size))
+                .fold(0, u64::saturating_add);
         };
 
         let domain_bytes_max = size.saturating_mul(self.replicas_max[*kind as usize]);
         let mut total_bytes = 0_u64;
         for domain in nodes.chunk_by(|a, b| kind.of(a.domains) == kind.of(b.domains)) {
             let mut full_in_domain = BTreeSet::new();
-            let domain_bytes = self.storable_bytes(domain, smaller_kinds, size, &mut full_in_domain);
+            let domain_bytes =
+                self.storable_bytes(domain, smaller_kinds, size, &mut full_in_domain);
             if domain_bytes < domain_bytes_max {
                 full_nodes.extend(full_in_domain);
             }
@@ -168,11 +195,17 @@ impl Layout {
 
 /// Returns how much more space the other nodes need for the `leaving` nodes' chunks.
 ///
-/// Returns `None` if the chunks fit. Space does not count if using it would put several replicas of a chunk in one failure domain.
+/// Returns `None` if the chunks fit. Space does not count if using it would put several replicas of
+/// a chunk in one failure domain.
 #[must_use]
-pub fn lacking_space(mut nodes: Vec<NodeSpace>, leaving: &[NodeId], replication: u8) -> Option<ByteCount> {
+pub fn lacking_space(
+    mut nodes: Vec<NodeSpace>,
+    leaving: &[NodeId],
+    replication: u8,
+) -> Option<ByteCount> {
     let is_leaving = |space: &NodeSpace| leaving.contains(&space.node);
-    let moving_bytes: u64 = nodes.iter().filter(|node| is_leaving(node)).map(|node| node.load.chunk_bytes).sum();
+    let moving_bytes: u64 =
+        nodes.iter().filter(|node| is_leaving(node)).map(|node| node.load.chunk_bytes).sum();
     let stored_bytes: u64 = nodes.iter().map(|node| node.load.chunk_bytes).sum();
 
     nodes.retain(|node| !is_leaving(node));
@@ -202,10 +235,15 @@ mod tests {
 
     #[test]
     fn a_disk_can_leave_if_its_chunks_fit_into_other_failure_domains() {
-        let lacking = |disks: &[(u64, u64, u64)]| lacking_space(nodes(disks), &[NodeId(1)], 3).map(|bytes| bytes.0);
+        let lacking = |disks: &[(u64, u64, u64)]| {
+            lacking_space(nodes(disks), &[NodeId(1)], 3).map(|bytes| bytes.0)
+        };
         assert_eq!(lacking(&[(0, 1, 0), (0, 2, 50), (0, 3, 50), (0, 4, 50)]), None);
         assert_eq!(lacking(&[(0, 1, 999), (0, 2, 20), (0, 3, 20), (0, 4, 20)]), Some(40));
-        assert!(lacking(&[(0, 1, 0), (0, 2, 999), (0, 3, 0), (0, 4, 0)]).is_some(), "one host has all the room");
+        assert!(
+            lacking(&[(0, 1, 0), (0, 2, 999), (0, 3, 0), (0, 4, 0)]).is_some(),
+            "one host has all the room"
+        );
     }
 
     /// Returns the usable free bytes and the ids of the limiting nodes.
@@ -227,7 +265,10 @@ mod tests {
 
     #[test]
     fn small_hosts_and_zones_limit_the_usable_space() {
-        assert_eq!(free(&[(0, 1, 900), (0, 1, 900), (0, 2, 900), (0, 2, 900), (0, 3, 900)], 3), (900, vec![5]));
+        assert_eq!(
+            free(&[(0, 1, 900), (0, 1, 900), (0, 2, 900), (0, 2, 900), (0, 3, 900)], 3),
+            (900, vec![5])
+        );
         assert_eq!(free(&[(1, 1, 900), (1, 2, 900), (1, 3, 900), (2, 4, 100)], 3), (100, vec![4]));
         assert_eq!(free(&[(0, 1, 900), (0, 1, 900), (0, 2, 900), (0, 2, 900)], 3), (1200, vec![]));
         assert_eq!(free(&[(0, 1, 900), (0, 2, 900)], 3), (900, vec![]), "the third node is down");

@@ -1,11 +1,12 @@
 //! The checksum tree of a chunk.
 //!
-//! A chunk consists of blocks of 64 KiB; the last may be shorter. Each block has a SHA-256 and a CRC32C (Castagnoli,
-//! RFC 3720 appendix B.4). The checksum of the chunk is the SHA-256 over the SHA-256s of its blocks.
+//! A chunk consists of blocks of 64 KiB; the last may be shorter. Each block has a SHA-256 and a
+//! CRC32C (Castagnoli, RFC 3720 appendix B.4). The checksum of the chunk is the SHA-256 over the
+//! SHA-256s of its blocks.
 //!
-//! The writing client and the primary (the node that receives a chunk from the client) compute the whole tree. Every
-//! replica checks the CRCs, and so does every read from disk. The reading client checks the tree against the checksum
-//! in the metadata.
+//! The writing client and the primary (the node that receives a chunk from the client) compute the
+//! whole tree. Every replica checks the CRCs, and so does every read from disk. The reading client
+//! checks the tree against the checksum in the metadata.
 
 mod pair;
 
@@ -37,7 +38,8 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 /// Extends `crc`, the CRC32C of the preceding data, with `bytes`.
 #[must_use]
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
-    let mut digest = crc_fast::Digest::new_with_init_state(crc_fast::CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
+    let mut digest =
+        crc_fast::Digest::new_with_init_state(crc_fast::CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
     digest.update(bytes);
     digest.finalize() as u32
 }
@@ -67,7 +69,8 @@ pub struct ChunkSums {
     pub digests: Vec<Digest>,
 }
 
-/// Error: the number of checksums does not match the length of the chunk, or the length is not valid.
+/// Error: the number of checksums does not match the length of the chunk, or the length is not
+/// valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("checksums of {length} bytes have {crcs} CRCs and {digests} digests")]
 pub struct MalformedSums {
@@ -100,7 +103,11 @@ impl ChunkSums {
         if is_length_valid && self.crcs.len() == blocks && self.digests.len() == blocks {
             Ok(())
         } else {
-            Err(MalformedSums { length: self.length, crcs: self.crcs.len(), digests: self.digests.len() })
+            Err(MalformedSums {
+                length: self.length,
+                crcs: self.crcs.len(),
+                digests: self.digests.len(),
+            })
         }
     }
 
@@ -116,19 +123,26 @@ impl ChunkSums {
 
     /// Returns true if `bytes` are whole blocks that match the chunk's SHA-256s at `offset`.
     ///
-    /// To check these SHA-256s themselves, compare [`ChunkSums::checksum`] with the checksum in the metadata.
+    /// To check these SHA-256s themselves, compare [`ChunkSums::checksum`] with the checksum in the
+    /// metadata.
     #[must_use]
     pub fn are_blocks_at(&self, offset: u32, bytes: &[u8]) -> bool {
-        let Some(end) = u32::try_from(bytes.len()).ok().and_then(|length| offset.checked_add(length)) else {
+        let Some(end) =
+            u32::try_from(bytes.len()).ok().and_then(|length| offset.checked_add(length))
+        else {
             return false;
         };
 
-        let are_whole_blocks =
-            offset.is_multiple_of(BLOCK_BYTES) && (end.is_multiple_of(BLOCK_BYTES) || end == self.length);
-        let expected_digests = self.digests.get((offset / BLOCK_BYTES) as usize..block_count(end)).unwrap_or(&[]);
+        let are_whole_blocks = offset.is_multiple_of(BLOCK_BYTES)
+            && (end.is_multiple_of(BLOCK_BYTES) || end == self.length);
+        let expected_digests =
+            self.digests.get((offset / BLOCK_BYTES) as usize..block_count(end)).unwrap_or(&[]);
 
         let (pairs, rest) = bytes.as_chunks();
-        let digests = pairs.iter().flat_map(pair::digests).chain(rest.chunks(BLOCK_BYTES as usize).map(Digest::of));
+        let digests = pairs
+            .iter()
+            .flat_map(pair::digests)
+            .chain(rest.chunks(BLOCK_BYTES as usize).map(Digest::of));
         are_whole_blocks && digests.eq(expected_digests.iter().copied())
     }
 }
@@ -192,7 +206,8 @@ impl ChunkHasher {
     }
 }
 
-/// Computes the CRC32C of each block of a chunk, but no SHA-256. The bytes can arrive in pieces of any size.
+/// Computes the CRC32C of each block of a chunk, but no SHA-256. The bytes can arrive in pieces of
+/// any size.
 #[derive(Clone, Debug, Default)]
 pub struct BlockCrcs {
     length: u32,
@@ -277,7 +292,10 @@ mod tests {
     fn known_bytes_have_the_published_checksums() {
         let sums = ChunkSums::of(b"abc");
         // "abc" is an example of FIPS 180-4; RFC 3720 B.4 has the CRC of 32 zero bytes.
-        assert_eq!(sums.digests[0].to_string(), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
+        assert_eq!(
+            sums.digests[0].to_string(),
+            "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
+        );
         assert_eq!(sums.checksum(), Digest::of(&sums.digests[0].0));
         assert_eq!(ChunkSums::of(&[0; 32]).crcs, [0x8a91_36aa]);
     }
@@ -309,10 +327,14 @@ mod tests {
         let sums = ChunkSums::of(&chunk);
         let block = BLOCK_BYTES as usize;
 
-        for (from, to) in [(0, 200_000), (0, block), (block, 3 * block), (3 * block, 200_000), (block, block)] {
+        for (from, to) in
+            [(0, 200_000), (0, block), (block, 3 * block), (3 * block, 200_000), (block, block)]
+        {
             let offset = u32::try_from(from).unwrap();
             assert!(sums.are_blocks_at(offset, &chunk[from..to]), "{from}..{to}");
-            for place in [from, to.saturating_sub(1)].into_iter().filter(|place| (from..to).contains(place)) {
+            for place in
+                [from, to.saturating_sub(1)].into_iter().filter(|place| (from..to).contains(place))
+            {
                 let mut flipped = chunk[from..to].to_vec();
                 flipped[place - from] ^= 1;
                 assert!(!sums.are_blocks_at(offset, &flipped), "{from}..{to}, byte {place}");

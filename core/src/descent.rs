@@ -1,8 +1,12 @@
 //! Decides which credentials are revoked along with a key, user or host. See ADR 0054.
 //!
-//! A credential *descends* from the key that created it, and from that key's ancestors. Everything descends from the first administrator, so most descendants are only listed for the operator, not revoked.
+//! A credential *descends* from the key that created it, and from that key's ancestors. Everything
+//! descends from the first administrator, so most descendants are only listed for the operator, not
+//! revoked.
 //!
-//! Some revocations must not depend on a client, so the state machine performs them itself: the invitations and access keys of a revoked key or removed user, and the keys of a removed host. This module predicts those, and decides which other credentials to revoke.
+//! Some revocations must not depend on a client, so the state machine performs them itself: the
+//! invitations and access keys of a revoked key or removed user, and the keys of a removed host.
+//! This module predicts those, and decides which other credentials to revoke.
 
 use crate::id::{KeyId, NodeName, Role};
 use crate::time::WallTime;
@@ -79,20 +83,23 @@ impl Descent {
     #[must_use]
     pub fn plan(&self, all: &[CredentialInfo]) -> Vec<Descendant> {
         let own_keys = all.iter().filter(|info| self.belongs_to_ancestor(info));
-        let mut roots: BTreeSet<KeyId> = own_keys.filter_map(|info| Some(info.credential.held_key()?.0)).collect();
+        let mut roots: BTreeSet<KeyId> =
+            own_keys.filter_map(|info| Some(info.credential.held_key()?.0)).collect();
         if let Ancestor::Key(key) = self.ancestor {
             roots.insert(key);
         }
 
         let lineage = lineage(all, &roots);
         let descends = |info: &&CredentialInfo| {
-            self.belongs_to_ancestor(info) || info.maker.key().is_some_and(|maker| lineage.contains(&maker))
+            self.belongs_to_ancestor(info)
+                || info.maker.key().is_some_and(|maker| lineage.contains(&maker))
         };
         let mut descendants: Vec<Descendant> = (all.iter().filter(descends))
             .map(|info| Descendant { fate: self.fate(info, &roots), info: info.clone() })
             .collect();
 
-        // Revoking a key because of `made_since` also revokes the invitations and access keys that it created.
+        // Revoking a key because of `made_since` also revokes the invitations and access keys that
+        // it created.
         let revoked_keys: BTreeSet<KeyId> = descendants
             .iter()
             .filter(|descendant| descendant.fate == Fate::EndsByTime)
@@ -130,10 +137,14 @@ impl Descent {
     fn fate(&self, info: &CredentialInfo, roots: &BTreeSet<KeyId>) -> Fate {
         let may_run = |node: NodeName| node.role == Role::Gateway || self.running.contains(&node);
         let protection = match &info.credential {
-            Credential::UserKey(key, _) | Credential::HostKey(key, _) => (*key == self.caller).then_some(Fate::OwnKey),
+            Credential::UserKey(key, _) | Credential::HostKey(key, _) => {
+                (*key == self.caller).then_some(Fate::OwnKey)
+            }
             // Removing a host revokes its node keys even if the nodes are running.
             Credential::NodeKey(..) if self.belongs_to_ancestor(info) => None,
-            Credential::NodeKey(_, holder) => holder.node().is_none_or(may_run).then_some(Fate::RunningNode),
+            Credential::NodeKey(_, holder) => {
+                holder.node().is_none_or(may_run).then_some(Fate::RunningNode)
+            }
             Credential::Issuer { is_present, .. } => is_present.then_some(Fate::PresentIssuer),
             Credential::Invitation(_) | Credential::AccessKey(_) | Credential::Grant(_) => None,
         };

@@ -41,18 +41,26 @@ impl DiskErrors {
 
     /// Returns a node to drain now, and its number of recent errors.
     ///
-    /// Returns `None` while another node is draining, or if the other nodes lack free space for twice the node's chunks.
-    pub fn node_to_drain(&mut self, nodes: &KnownNodes, settings: &ClusterSettings) -> Option<(NodeId, u64)> {
-        // Forget nodes that are not active, so that old errors do not restart a drain that an operator cancelled.
+    /// Returns `None` while another node is draining, or if the other nodes lack free space for
+    /// twice the node's chunks.
+    pub fn node_to_drain(
+        &mut self,
+        nodes: &KnownNodes,
+        settings: &ClusterSettings,
+    ) -> Option<(NodeId, u64)> {
+        // Forget nodes that are not active, so that old errors do not restart a drain that an
+        // operator cancelled.
         self.0.retain(|node, _| nodes.get(node).is_some_and(|node| node.mode == NodeMode::Active));
         let (errors, node) = self.0.iter().map(|(node, errors)| (errors.recent, *node)).max()?;
 
         let others = nodes.iter().filter(|(other, facts)| **other != node && facts.takes_moves());
-        let free_bytes: u128 = others.clone().map(|(_, facts)| u128::from(facts.available_bytes)).sum();
+        let free_bytes: u128 =
+            others.clone().map(|(_, facts)| u128::from(facts.available_bytes)).sum();
         let all_domains: Vec<Domains> = nodes.values().map(|facts| facts.domains).collect();
         let other_domains: Vec<Domains> = others.map(|(_, facts)| facts.domains).collect();
         let can_drain = nodes.values().all(|facts| facts.mode.stays())
-            && WriteQuorum::new(settings.replication, Topology::of(&all_domains), settings).is_met(&other_domains)
+            && WriteQuorum::new(settings.replication, Topology::of(&all_domains), settings)
+                .is_met(&other_domains)
             && other_domains.len() >= usize::from(settings.replication)
             && free_bytes >= 2 * u128::from(nodes.get(&node)?.chunk_bytes);
 

@@ -1,4 +1,5 @@
-//! Encodes messages and stored values with postcard. The order of the fields and variants of a type is its format.
+//! Encodes messages and stored values with postcard. The order of the fields and variants of a type
+//! is its format.
 //!
 //! Only the functions that take a level include [added fields](crate::format::Added).
 
@@ -21,7 +22,10 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::Error> {
 ///
 /// # Errors
 /// Like [`decode`].
-pub fn decode_at<T: DeserializeOwned>(level: FormatLevel, bytes: &[u8]) -> Result<T, postcard::Error> {
+pub fn decode_at<T: DeserializeOwned>(
+    level: FormatLevel,
+    bytes: &[u8],
+) -> Result<T, postcard::Error> {
     at_level(level, || decode(bytes)).0
 }
 

@@ -1,9 +1,11 @@
 //! Erasure coding: two parity chunks protect four chunks of a blob. See ADR 0065.
 //!
-//! Four consecutive chunks and their two parity chunks are the *shards* of a *stripe*. Any four shards can rebuild the others.
-//! Shards past the end of the blob are zeros, and need no disk. The parity of a group of chunks is another group of the same blob.
+//! Four consecutive chunks and their two parity chunks are the *shards* of a *stripe*. Any four
+//! shards can rebuild the others. Shards past the end of the blob are zeros, and need no disk. The
+//! parity of a group of chunks is another group of the same blob.
 //!
-//! This file defines the layout. [`rebuild`] and [`decode`] compute shards. [`margin`] and [`SpreadLimit`] check their placement.
+//! This file defines the layout. [`rebuild`] and [`decode`] compute shards. [`margin`] and
+//! [`SpreadLimit`] check their placement.
 
 mod code;
 mod spread;
@@ -155,7 +157,8 @@ impl GroupIndex {
 
 /// Returns the epoch for parity that is recorded at `time`: the cluster time in seconds.
 ///
-/// Using the time ensures that an epoch is not reused after its parity is deleted. It also shows whether a parity chunk predates a recovery or a backup.
+/// Using the time ensures that an epoch is not reused after its parity is deleted. It also shows
+/// whether a parity chunk predates a recovery or a backup.
 #[must_use]
 pub fn parity_epoch(time: ClusterTime) -> Epoch {
     Epoch(u32::try_from(time.0 / 1000).unwrap_or(u32::MAX))
@@ -177,7 +180,8 @@ pub fn coded_bytes(bytes: u64, chunk_size: ChunkSize, copies: u8) -> Result<u64,
     // A parity shard is as long as the first data chunk of its stripe.
     let chunk_bytes = u64::from(chunk_size.bytes());
     let stripe_bytes = DATA_SHARDS as u64 * chunk_bytes;
-    let bytes_per_parity = bytes / stripe_bytes * chunk_bytes + (bytes % stripe_bytes).min(chunk_bytes);
+    let bytes_per_parity =
+        bytes / stripe_bytes * chunk_bytes + (bytes % stripe_bytes).min(chunk_bytes);
     let total_bytes = bytes.saturating_add(PARITY_SHARDS as u64 * bytes_per_parity);
 
     let saves_a_fifth = u128::from(total_bytes) * 5 <= u128::from(bytes) * u128::from(copies) * 4;
@@ -186,7 +190,8 @@ pub fn coded_bytes(bytes: u64, chunk_size: ChunkSize, copies: u8) -> Result<u64,
 
 /// Returns the chunk size that best divides a blob of this size into full stripes.
 ///
-/// The result is a whole number of blocks, and at most the default chunk size. A blob of unknown size is treated as a short stream.
+/// The result is a whole number of blocks, and at most the default chunk size. A blob of unknown
+/// size is treated as a short stream.
 #[must_use]
 pub fn fitting_chunk_size(bytes: Option<u64>) -> ChunkSize {
     let chunk = match bytes {
@@ -227,14 +232,20 @@ impl GroupShape {
     #[must_use]
     pub fn of(bytes: u64, chunk_size: ChunkSize, group: GroupIndex) -> GroupShape {
         let full_group_bytes = chunk_size.bytes() * CHUNKS_PER_GROUP;
-        let remaining_bytes = bytes.saturating_sub(u64::from(group.data().0) * u64::from(full_group_bytes));
-        GroupShape { code: GroupShape::CODE, chunk_size, bytes: remaining_bytes.min(full_group_bytes.into()) as u32 }
+        let remaining_bytes =
+            bytes.saturating_sub(u64::from(group.data().0) * u64::from(full_group_bytes));
+        GroupShape {
+            code: GroupShape::CODE,
+            chunk_size,
+            bytes: remaining_bytes.min(full_group_bytes.into()) as u32,
+        }
     }
 
     /// Returns true if this build supports the code and the length is valid for a group.
     #[must_use]
     pub fn is_sound(self) -> bool {
-        self.code == GroupShape::CODE && (1..=self.chunk_size.bytes() * CHUNKS_PER_GROUP).contains(&self.bytes)
+        self.code == GroupShape::CODE
+            && (1..=self.chunk_size.bytes() * CHUNKS_PER_GROUP).contains(&self.bytes)
     }
 
     /// Returns the length of the data chunks in bytes.
@@ -258,12 +269,16 @@ impl GroupShape {
     /// Returns the length of the parity chunks in bytes.
     #[must_use]
     pub fn parity_bytes(self) -> u64 {
-        self.stripes(GroupIndex(0)).map(|stripe| PARITY_SHARDS as u64 * u64::from(stripe.length(DATA_SHARDS))).sum()
+        self.stripes(GroupIndex(0))
+            .map(|stripe| PARITY_SHARDS as u64 * u64::from(stripe.length(DATA_SHARDS)))
+            .sum()
     }
 
     /// Returns the stripes of the group.
     pub fn stripes(self, group: GroupIndex) -> impl Iterator<Item = Stripe> {
-        (0..self.data_chunks()).step_by(DATA_SHARDS).map(move |slot| self.stripe_of(group.data().chunk(slot)).0)
+        (0..self.data_chunks())
+            .step_by(DATA_SHARDS)
+            .map(move |slot| self.stripe_of(group.data().chunk(slot)).0)
     }
 
     /// Returns the stripe that contains `chunk`, and the chunk's shard number in it.
@@ -277,8 +292,9 @@ impl GroupShape {
         };
 
         let first_slot = stripe_index * DATA_SHARDS;
-        let lengths =
-            std::array::from_fn(|index| self.chunk_size.chunk_length(self.bytes(), (first_slot + index) as u64));
+        let lengths = std::array::from_fn(|index| {
+            self.chunk_size.chunk_length(self.bytes(), (first_slot + index) as u64)
+        });
         (Stripe { first: chunk.group().data().chunk(first_slot as u32), lengths }, shard)
     }
 
@@ -309,7 +325,9 @@ impl Stripe {
         let slot = self.first.slot() as usize;
         match shard.checked_sub(DATA_SHARDS) {
             None => group.chunk((slot + shard) as u32),
-            Some(parity) => group.parity().chunk((slot / DATA_SHARDS * PARITY_SHARDS + parity) as u32),
+            Some(parity) => {
+                group.parity().chunk((slot / DATA_SHARDS * PARITY_SHARDS + parity) as u32)
+            }
         }
     }
 
@@ -331,7 +349,8 @@ impl Stripe {
     #[must_use]
     pub fn digests_of(self, shard: usize) -> Range<u32> {
         let digest_bytes = |length: &u32| block_count(*length) as u32 * DIGEST_BYTES;
-        let offset = self.lengths[0] + self.lengths.iter().take(shard).map(digest_bytes).sum::<u32>();
+        let offset =
+            self.lengths[0] + self.lengths.iter().take(shard).map(digest_bytes).sum::<u32>();
         offset..offset + self.lengths.get(shard).map_or(0, digest_bytes)
     }
 }
@@ -347,7 +366,9 @@ impl CodingTotals {
     pub fn replace(&mut self, old: Option<Coding>, new: Option<Coding>) {
         for (coding, sign) in [(new, 1), (old, -1)] {
             let Some(Coding { stage, shape, .. }) = coding else { continue };
-            let add = |total: &mut u64, bytes: u64| *total = total.saturating_add_signed(sign * bytes.cast_signed());
+            let add = |total: &mut u64, bytes: u64| {
+                *total = total.saturating_add_signed(sign * bytes.cast_signed())
+            };
             match stage {
                 CodingStage::Building => add(&mut self.building_bytes, shape.bytes()),
                 CodingStage::Leaving => add(&mut self.leaving_bytes, shape.bytes()),
@@ -375,9 +396,13 @@ impl CodingStage {
 impl fmt::Display for CodingObstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            CodingObstacle::Disks => "the cluster has too few disks, hosts, racks or zones for a stripe",
+            CodingObstacle::Disks => {
+                "the cluster has too few disks, hosts, racks or zones for a stripe"
+            }
             CodingObstacle::Space => "too few disks are in service and have room for a stripe",
-            CodingObstacle::OldClients => "clients of 0.1.0, which cannot decode, were seen in the last week",
+            CodingObstacle::OldClients => {
+                "clients of 0.1.0, which cannot decode, were seen in the last week"
+            }
             CodingObstacle::NoBudget => "the setting rebalance_mib_per_s is 0",
         })
     }

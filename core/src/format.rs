@@ -1,6 +1,8 @@
 //! Format levels, which let two releases run in one cluster. See ADR 0047.
 //!
-//! A cluster runs at one level, and writes and sends only that level's formats. A build supports a range of levels. An operator raises the level once all nodes support it, and it never decreases. HDFS finalizes its upgrades in the same way.
+//! A cluster runs at one level, and writes and sends only that level's formats. A build supports a
+//! range of levels. An operator raises the level once all nodes support it, and it never decreases.
+//! HDFS finalizes its upgrades in the same way.
 
 mod added;
 mod behaviour;
@@ -26,7 +28,8 @@ impl FormatLevel {
     pub const NEWEST: FormatLevel = FormatLevel::SECOND;
     /// The level of a fictional next release, used to test that formats can be extended.
     ///
-    /// No released program supports it. It adds a command, a field and a setting: see [`SetNote`](crate::model::SetNote).
+    /// No released program supports it. It adds a command, a field and a setting: see
+    /// [`SetNote`](crate::model::SetNote).
     pub const TRIAL: FormatLevel = FormatLevel(FormatLevel::NEWEST.0 + 1);
 }
 
@@ -55,7 +58,8 @@ pub struct LevelRange {
 
 impl LevelRange {
     /// The levels of the fictional next release. See [`FormatLevel::TRIAL`].
-    pub const WITH_TRIAL: LevelRange = LevelRange { oldest: FormatLevel::NEWEST, newest: FormatLevel::TRIAL };
+    pub const WITH_TRIAL: LevelRange =
+        LevelRange { oldest: FormatLevel::NEWEST, newest: FormatLevel::TRIAL };
 
     /// Checks that a node of this build can run at `level`.
     ///
@@ -93,7 +97,11 @@ impl Default for LevelRange {
 impl fmt::Display for LevelRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let LevelRange { oldest, newest } = self;
-        if oldest == newest { write!(f, "level {oldest}") } else { write!(f, "levels {oldest} to {newest}") }
+        if oldest == newest {
+            write!(f, "level {oldest}")
+        } else {
+            write!(f, "levels {oldest} to {newest}")
+        }
     }
 }
 
@@ -128,12 +136,18 @@ mod tests {
         let range = LevelRange { oldest: FormatLevel(2), newest: FormatLevel(3) };
         let levels = [1, 2, 3, 4].map(FormatLevel);
         assert_eq!(levels.map(|level| range.check(level).is_ok()), [false, true, true, false]);
-        assert_eq!(levels.map(|level| range.check_readable(level).is_ok()), [true, true, true, false]);
+        assert_eq!(
+            levels.map(|level| range.check_readable(level).is_ok()),
+            [true, true, true, false]
+        );
 
         let only = |level| LevelRange { oldest: level, newest: level };
         assert_eq!(levels.map(|level| range.overlaps(only(level))), [false, true, true, false]);
 
         let text = range.check(FormatLevel(4)).unwrap_err().to_string();
-        assert_eq!(text, "it has format level 4, and this build supports levels 2 to 3; install a newer release");
+        assert_eq!(
+            text,
+            "it has format level 4, and this build supports levels 2 to 3; install a newer release"
+        );
     }
 }

@@ -1,10 +1,13 @@
 //! Everything that can be wrong with a cluster, as one closed list. See ADR 0055.
 //!
-//! [`ProblemKind`] is the list, and a [`Problem`] is an entry with its details. `status`, its exit code, the dashboard, the
-//! metrics and the alarms all show this list, so they cannot disagree. Every lasting refusal and wait belongs to an entry
-//! ([`RefusalCause`]).
+//! [`ProblemKind`] is the list, and a [`Problem`] is an entry with its details. `status`, its exit
+//! code, the dashboard, the metrics and the alarms all show this list, so they cannot disagree.
+//! Every lasting refusal and wait belongs to an entry ([`RefusalCause`]).
 //!
-//! A cluster is *healthy* if its only problems are notices. It then accepts writes, has a recent backup, and every chunk is fully replicated. It survives the loss of one disk, or of one host if it has enough hosts: each replicated chunk stays readable, and three or more metadata nodes keep a majority. A check that the leader has not finished also counts as a problem.
+//! A cluster is *healthy* if its only problems are notices. It then accepts writes, has a recent
+//! backup, and every chunk is fully replicated. It survives the loss of one disk, or of one host if
+//! it has enough hosts: each replicated chunk stays readable, and three or more metadata nodes keep
+//! a majority. A check that the leader has not finished also counts as a problem.
 
 mod cause;
 mod finding;
@@ -18,8 +21,9 @@ mod tests;
 
 pub use cause::RefusalCause;
 pub use finding::{
-    EXPIRY_WARNING, LiveDisk, MACHINES_MIN, SPACE_LOW_PERCENT, admission_problems, certificate_problems, disk_problems,
-    is_backup_recent, joining_problems, limit_problems, member_problems, write_problems,
+    EXPIRY_WARNING, LiveDisk, MACHINES_MIN, SPACE_LOW_PERCENT, admission_problems,
+    certificate_problems, disk_problems, is_backup_recent, joining_problems, limit_problems,
+    member_problems, write_problems,
 };
 pub use host::{HostOutage, HostProblems, ObservedHosts};
 pub use kind::{Finder, Impact, ProblemKind, Severity};
@@ -38,7 +42,9 @@ use serde::{Deserialize, Serialize};
 
 /// One thing that is wrong with the cluster.
 ///
-/// The client library has the message and the advice for each problem. Variants can only be added at the end. Lists of nodes are cut off at [`TROUBLED_NODES_MAX`](crate::limit::TROUBLED_NODES_MAX).
+/// The client library has the message and the advice for each problem. Variants can only be added
+/// at the end. Lists of nodes are cut off at
+/// [`TROUBLED_NODES_MAX`](crate::limit::TROUBLED_NODES_MAX).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Problem {
     /// The metadata nodes stopped serving, because they lack commits that this node has seen.
@@ -134,7 +140,8 @@ pub enum Problem {
     StorageDiskErrors(Vec<NodeId>),
     /// The leader supports this format level, but the cluster still runs at a lower one.
     UpgradeNotFinalized(FormatLevel),
-    /// After a recovery, clients wait until these storage nodes have returned their revocation lists.
+    /// After a recovery, clients wait until these storage nodes have returned their revocation
+    /// lists.
     RevocationsAwaited(Vec<NodeId>),
     /// This many keys have been refused since a recovery, and wait for an administrator.
     KeysWaiting(u64),
@@ -255,7 +262,8 @@ impl Problem {
 
     /// Translates the problem into one that a 0.1.0 client can decode.
     ///
-    /// The health verdict stays the same, except for problems that such a client detects itself. A problem with no close equivalent becomes `CopiesUnchecked`.
+    /// The health verdict stays the same, except for problems that such a client detects itself. A
+    /// problem with no close equivalent becomes `CopiesUnchecked`.
     fn for_first_level(self) -> Option<Problem> {
         match self {
             Problem::UploadsRefused(Refusal::DisksFullWithSnapshots { full, nodes, .. }) => {
@@ -282,7 +290,9 @@ impl Problem {
             | Problem::IssuerLost
             | Problem::KeysUnknown(_) => Some(self),
             Problem::ChunksOnOneHost(chunks) => Some(Problem::ChunksUnderReplicated(chunks)),
-            Problem::StorageDisksFull(nodes) => Some(Problem::StorageNodesDegraded(nodes.len() as u64)),
+            Problem::StorageDisksFull(nodes) => {
+                Some(Problem::StorageNodesDegraded(nodes.len() as u64))
+            }
             Problem::HostDown(outage) => Some(Problem::StorageNodesDegraded(outage.disks)),
             Problem::DiskFailed(_) => Some(Problem::StorageNodesDegraded(1)),
             Problem::RevocationsAwaited(_) => Some(Problem::UploadsRefused(Refusal::Unavailable)),
@@ -364,8 +374,10 @@ impl ClusterSummary {
             return self;
         }
 
-        let is_decodable = |problem: &Problem| problem.clone().for_first_level().as_ref() == Some(problem);
-        let (old_problems, new_problems): (Vec<_>, Vec<_>) = self.problems.into_iter().partition(is_decodable);
+        let is_decodable =
+            |problem: &Problem| problem.clone().for_first_level().as_ref() == Some(problem);
+        let (old_problems, new_problems): (Vec<_>, Vec<_>) =
+            self.problems.into_iter().partition(is_decodable);
         self.problems = old_problems;
         for substitute in new_problems.into_iter().filter_map(Problem::for_first_level) {
             if !self.has(substitute.kind()) {

@@ -1,6 +1,7 @@
 //! Hosts and disks as operators see them.
 //!
-//! Each machine's service describes its nodes and disks. [`HostAbsences`] tracks which offline hosts are expected back.
+//! Each machine's service describes its nodes and disks. [`HostAbsences`] tracks which offline
+//! hosts are expected back.
 
 mod absence;
 
@@ -35,7 +36,8 @@ impl DescribedNodes {
         let mut nodes_by_name = BTreeMap::new();
         for (host, HostDescription { nodes, is_stopping }) in hosts {
             for node in nodes {
-                nodes_by_name.insert(node.name, DescribedNode { host: host.clone(), is_stopping, node });
+                nodes_by_name
+                    .insert(node.name, DescribedNode { host: host.clone(), is_stopping, node });
             }
         }
         DescribedNodes(nodes_by_name)

@@ -1,7 +1,7 @@
 //! Identifiers of clusters, nodes, stores, inodes, blobs, chunks, uploads and requests.
 //!
-//! Each identifier is a small copyable value. It has one text form for logs, the command line and directory names. No
-//! identifier is a hash of a name.
+//! Each identifier is a small copyable value. It has one text form for logs, the command line and
+//! directory names. No identifier is a hash of a name.
 
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
@@ -138,7 +138,9 @@ impl FromStr for KeyId {
 ///
 /// `dfs-cli meta recover` starts a new history, because a recovery may lose changes.
 ///
-/// The high 40 bits are the history's number. It exceeds every number that the recovery can find, and is at least the recovery's Unix time in seconds. The low bits are random, so that simultaneous recoveries differ.
+/// The high 40 bits are the history's number. It exceeds every number that the recovery can find,
+/// and is at least the recovery's Unix time in seconds. The low bits are random, so that
+/// simultaneous recoveries differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct History(pub u64);
 
@@ -153,7 +155,12 @@ impl History {
     ///
     /// `others` are the histories that other nodes report, and `random` is a random number.
     #[must_use]
-    pub fn next(self, others: impl IntoIterator<Item = History>, now: WallTime, random: u64) -> History {
+    pub fn next(
+        self,
+        others: impl IntoIterator<Item = History>,
+        now: WallTime,
+        random: u64,
+    ) -> History {
         let now_s = now.0 / 1000;
         let is_plausible = |other: &History| other.number() < now_s + History::AHEAD_MAX;
         let newest = others.into_iter().filter(is_plausible).fold(self, History::max);
@@ -166,7 +173,8 @@ impl History {
     const RANDOM_BITS: u32 = 24;
     /// Minimum gap between the numbers of two histories.
     ///
-    /// A history's first ids are proportional to its number, so the gap reserves a range of ids for the earlier history.
+    /// A history's first ids are proportional to its number, so the gap reserves a range of ids for
+    /// the earlier history.
     const STEP: u64 = 1 << 10;
     /// How far a reported history's number may be ahead of the clock: a century, in seconds.
     ///
@@ -303,7 +311,8 @@ impl ChunkIndex {
         GroupIndex(self.0 / crate::limit::CHUNKS_PER_GROUP)
     }
 
-    /// Returns the position of this chunk in its group, from zero and below [`crate::limit::CHUNKS_PER_GROUP`].
+    /// Returns the position of this chunk in its group, from zero and below
+    /// [`crate::limit::CHUNKS_PER_GROUP`].
     #[must_use]
     pub fn slot(self) -> u32 {
         self.0 % crate::limit::CHUNKS_PER_GROUP
@@ -339,15 +348,23 @@ impl FromStr for Revision {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let invalid = || InvalidId { kind: "revision", text: text.to_owned(), expected: "two numbers, such as 17@230" };
+        let invalid = || InvalidId {
+            kind: "revision",
+            text: text.to_owned(),
+            expected: "two numbers, such as 17@230",
+        };
         let (inode, commit) = text.split_once('@').ok_or_else(invalid)?;
-        Ok(Revision { inode: inode.parse().map_err(|_| invalid())?, commit: commit.parse().map_err(|_| invalid())? })
+        Ok(Revision {
+            inode: inode.parse().map_err(|_| invalid())?,
+            commit: commit.parse().map_err(|_| invalid())?,
+        })
     }
 }
 
 /// Identifies a blob on storage nodes.
 ///
-/// The random part is unguessable, so an attacker cannot store chunks for a future blob. It also keeps two blobs apart if an old copy of the metadata reuses a number.
+/// The random part is unguessable, so an attacker cannot store chunks for a future blob. It also
+/// keeps two blobs apart if an old copy of the metadata reuses a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlobId {
     /// The number of the blob in the metadata.
@@ -374,7 +391,8 @@ impl fmt::Display for ChunkId {
 /// The role of a node or client, as stated in its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
-    /// A metadata node: a member of the Raft cluster that stores the names and the chunk locations of files.
+    /// A metadata node: a member of the Raft cluster that stores the names and the chunk locations
+    /// of files.
     Metadata,
     /// A storage node, which stores chunks.
     Storage,
@@ -382,9 +400,11 @@ pub enum Role {
     Client,
     /// A client that can also change the cluster: its settings and its nodes.
     Admin,
-    /// An S3 gateway. It has no rights of its own: each of its requests names the access key of a user.
+    /// An S3 gateway. It has no rights of its own: each of its requests names the access key of a
+    /// user.
     Gateway,
-    /// A machine with nodes. It can see the state of the cluster, add disks, and retire its own nodes.
+    /// A machine with nodes. It can see the state of the cluster, add disks, and retire its own
+    /// nodes.
     Host,
     /// The holder of an invitation, or anybody who connects only to renew a certificate.
     Joiner,
@@ -392,8 +412,15 @@ pub enum Role {
 
 impl Role {
     /// All roles, in the order of their encoding in messages.
-    pub const ALL: [Role; 7] =
-        [Role::Metadata, Role::Storage, Role::Client, Role::Admin, Role::Gateway, Role::Host, Role::Joiner];
+    pub const ALL: [Role; 7] = [
+        Role::Metadata,
+        Role::Storage,
+        Role::Client,
+        Role::Admin,
+        Role::Gateway,
+        Role::Host,
+        Role::Joiner,
+    ];
 
     /// Returns true for every role except metadata and storage nodes.
     #[must_use]
@@ -499,8 +526,20 @@ mod tests {
     #[test]
     fn a_node_has_one_name() {
         let name: NodeName = "storage-12".parse().unwrap();
-        assert_eq!((name, name.to_string().as_str()), (NodeName::storage(NodeId(12)), "storage-12"));
-        for text in ["", "storage", "storage-", "storage-0", "storage-01", "storage-+1", "client-1", "../metadata-1"] {
+        assert_eq!(
+            (name, name.to_string().as_str()),
+            (NodeName::storage(NodeId(12)), "storage-12")
+        );
+        for text in [
+            "",
+            "storage",
+            "storage-",
+            "storage-0",
+            "storage-01",
+            "storage-+1",
+            "client-1",
+            "../metadata-1",
+        ] {
             assert!(text.parse::<NodeName>().is_err(), "{text}");
         }
     }

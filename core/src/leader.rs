@@ -1,8 +1,10 @@
 //! Finds the leader of the metadata cluster, for clients and storage nodes.
 //!
-//! Every metadata node can name the leader, so one reachable address is enough. While no leader is known, the nodes are
-//! asked in turn. A leader that refuses a request because it is busy stays the leader. A leader that fails is avoided
-//! for a while, because the other nodes keep naming it until they elect a new one. If they still name it after that, they can evidently reach it, so requests are forwarded through them.
+//! Every metadata node can name the leader, so one reachable address is enough. While no leader is
+//! known, the nodes are asked in turn. A leader that refuses a request because it is busy stays the
+//! leader. A leader that fails is avoided for a while, because the other nodes keep naming it until
+//! they elect a new one. If they still name it after that, they can evidently reach it, so requests
+//! are forwarded through them.
 //!
 //! Excluded: network calls, waits and clocks. Times are durations since any fixed moment.
 
@@ -40,7 +42,8 @@ pub struct LeaderSearch {
     proxy: Option<SocketAddr>,
     /// The last leader that failed.
     failed_leader: Option<FailedLeader>,
-    /// The last node that failed or could not name the leader. The search continues with the node after it.
+    /// The last node that failed or could not name the leader. The search continues with the node
+    /// after it.
     last_asked: Option<SocketAddr>,
     /// Number of consecutive redirects without a reply from the leader.
     redirects: u32,
@@ -62,7 +65,8 @@ impl LeaderSearch {
 
     /// Returns a metadata node that forwards requests to the leader.
     ///
-    /// There is one only if direct requests have failed and another node still names the same leader.
+    /// There is one only if direct requests have failed and another node still names the same
+    /// leader.
     #[must_use]
     pub fn proxy(&self) -> Option<MetadataNode> {
         let proxy = self.proxy?;
@@ -72,9 +76,12 @@ impl LeaderSearch {
     /// Returns all known metadata nodes: the Raft members first, then the other seeds.
     #[must_use]
     pub fn nodes(&self) -> Vec<MetadataNode> {
-        let is_member = |seed: &&SocketAddr| self.members.iter().any(|member| member.address == **seed);
+        let is_member =
+            |seed: &&SocketAddr| self.members.iter().any(|member| member.address == **seed);
         let members = self.members.iter().map(|member| (member.address, Some(member.node)));
-        members.chain(self.seeds.iter().filter(|seed| !is_member(seed)).map(|seed| (*seed, None))).collect()
+        members
+            .chain(self.seeds.iter().filter(|seed| !is_member(seed)).map(|seed| (*seed, None)))
+            .collect()
     }
 
     /// Returns the metadata node to ask next for the leader, or `None` if none is known.
@@ -97,13 +104,20 @@ impl LeaderSearch {
     /// Handles a reply in which the node at `from` names the leader, if it knows one.
     ///
     /// Returns true if the caller can try a leader immediately.
-    pub fn handle_named(&mut self, from: SocketAddr, leader: Option<NodeAddress>, now: Duration) -> bool {
+    pub fn handle_named(
+        &mut self,
+        from: SocketAddr,
+        leader: Option<NodeAddress>,
+        now: Duration,
+    ) -> bool {
         if self.leader.is_some_and(|leader| leader.address != from) {
             // Another request has found a leader in the meantime.
             return true;
         }
 
-        let failure = self.failed_leader.filter(|failed| leader.is_some_and(|leader| leader.address == failed.address));
+        let failure = self
+            .failed_leader
+            .filter(|failed| leader.is_some_and(|leader| leader.address == failed.address));
         let is_avoided = failure.is_some_and(|failed| now < failed.since + AVOIDANCE_PERIOD);
         if leader.is_none() || is_avoided || self.redirects >= REDIRECTS_MAX {
             // Continue the search with the next node.
@@ -137,7 +151,9 @@ impl LeaderSearch {
     pub fn handle_refusal(&mut self, from: SocketAddr, refusal: &Refusal, now: Duration) -> bool {
         match refusal {
             Refusal::NotLeader { leader } => return self.handle_named(from, *leader, now),
-            Refusal::Unavailable | Refusal::Stopping | Refusal::Internal => self.handle_failure(from, now),
+            Refusal::Unavailable | Refusal::Stopping | Refusal::Internal => {
+                self.handle_failure(from, now)
+            }
             // The leader is busy, or its refusal is final. The known leader does not change.
             _ => {}
         }
@@ -160,7 +176,8 @@ impl LeaderSearch {
                 _ => now,
             };
             // Avoid the leader only if there is another node to ask.
-            self.failed_leader = (self.nodes().len() > 1).then_some(FailedLeader { address: from, since });
+            self.failed_leader =
+                (self.nodes().len() > 1).then_some(FailedLeader { address: from, since });
         }
     }
 }
@@ -226,7 +243,10 @@ mod tests {
 
         let mut later = search.clone();
         assert!(search.handle_named(address(3), Some(member(3)), NOW));
-        assert!(later.handle_named(address(3), Some(member(1)), NOW + AVOIDANCE_PERIOD), "it may have recovered");
+        assert!(
+            later.handle_named(address(3), Some(member(1)), NOW + AVOIDANCE_PERIOD),
+            "it may have recovered"
+        );
     }
 
     #[test]
@@ -234,20 +254,32 @@ mod tests {
         let mut search = search();
         search.handle_named(address(2), Some(member(1)), NOW);
         search.handle_failure(address(1), NOW);
-        assert!(!search.handle_named(address(2), Some(member(1)), NOW), "the others may not have noticed its failure");
+        assert!(
+            !search.handle_named(address(2), Some(member(1)), NOW),
+            "the others may not have noticed its failure"
+        );
 
         let later = NOW + AVOIDANCE_PERIOD;
         assert!(search.handle_named(address(2), Some(member(1)), later));
-        assert_eq!((search.leader(), search.proxy()), (Some(member(1)), Some((address(2), Some(NodeId(2))))));
+        assert_eq!(
+            (search.leader(), search.proxy()),
+            (Some(member(1)), Some((address(2), Some(NodeId(2)))))
+        );
 
         // Another attempt to reach the leader fails, and then the proxy.
         search.handle_failure(address(1), later);
         assert_eq!((search.leader(), search.proxy()), (None, None));
-        assert!(search.handle_named(address(2), Some(member(1)), later), "the leader is not avoided again");
+        assert!(
+            search.handle_named(address(2), Some(member(1)), later),
+            "the leader is not avoided again"
+        );
         search.handle_reply(address(2));
         assert!(search.proxy().is_some());
         search.handle_failure(address(2), later);
-        assert_eq!((search.leader(), search.next_node()), (None, Some((address(3), Some(NodeId(3))))));
+        assert_eq!(
+            (search.leader(), search.next_node()),
+            (None, Some((address(3), Some(NodeId(3)))))
+        );
         assert!(search.handle_named(address(3), Some(member(1)), later));
 
         // The leader can be reached again.
@@ -278,12 +310,22 @@ mod tests {
     fn a_redirect_is_followed_and_one_without_a_name_asks_the_next() {
         let mut search = search();
         assert!(search.handle_named(address(3), Some(member(1)), NOW));
-        assert!(search.handle_refusal(address(1), &Refusal::NotLeader { leader: Some(member(2)) }, NOW));
+        assert!(search.handle_refusal(
+            address(1),
+            &Refusal::NotLeader { leader: Some(member(2)) },
+            NOW
+        ));
         assert_eq!(search.leader(), Some(member(2)));
 
-        assert!(search.handle_refusal(address(1), &Refusal::NotLeader { leader: None }, NOW), "that is older");
+        assert!(
+            search.handle_refusal(address(1), &Refusal::NotLeader { leader: None }, NOW),
+            "that is older"
+        );
         assert!(!search.handle_refusal(address(2), &Refusal::NotLeader { leader: None }, NOW));
-        assert_eq!((search.leader(), search.next_node()), (None, Some((address(3), Some(NodeId(3))))));
+        assert_eq!(
+            (search.leader(), search.next_node()),
+            (None, Some((address(3), Some(NodeId(3)))))
+        );
     }
 
     #[test]
@@ -293,7 +335,9 @@ mod tests {
         let mut waits = 0;
 
         for _ in 0..8 {
-            let (next, _) = search.leader().map_or(search.next_node().unwrap(), |leader| (leader.address, None));
+            let (next, _) = search
+                .leader()
+                .map_or(search.next_node().unwrap(), |leader| (leader.address, None));
             asked.push(next);
             let other = if next == address(1) { 2 } else { 1 };
             waits += usize::from(!search.handle_named(next, Some(member(other)), NOW));
@@ -306,7 +350,11 @@ mod tests {
     fn a_leader_that_is_busy_stays_the_leader_and_one_without_a_quorum_does_not() {
         let mut search = search();
         search.handle_named(address(2), Some(member(2)), NOW);
-        for refusal in [Refusal::Overloaded, Refusal::TooFewNodes { needed: 2, available: 1 }, Refusal::NotFound] {
+        for refusal in [
+            Refusal::Overloaded,
+            Refusal::TooFewNodes { needed: 2, available: 1 },
+            Refusal::NotFound,
+        ] {
             assert!(!search.handle_refusal(address(2), &refusal, NOW));
             assert_eq!(search.leader(), Some(member(2)), "{refusal}");
         }
@@ -323,7 +371,9 @@ mod tests {
         assert_eq!(search.leader(), Some(member(2)), "it is asked until it fails");
 
         search.set_members(Vec::new());
-        let ports = |search: &LeaderSearch| search.nodes().iter().map(|(at, _)| at.port()).collect::<Vec<_>>();
+        let ports = |search: &LeaderSearch| {
+            search.nodes().iter().map(|(at, _)| at.port()).collect::<Vec<_>>()
+        };
         assert_eq!(ports(&search), [3, 4, 1]);
 
         search.set_seeds(vec![address(5)]);

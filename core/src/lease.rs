@@ -1,6 +1,7 @@
 //! Decides when sessions expire (Gray and Cheriton, "Leases", SOSP 1989).
 //!
-//! The leader keeps renewals only in memory, so a new leader grants every session a full lease. Time during which the leader could not receive renewals does not count.
+//! The leader keeps renewals only in memory, so a new leader grants every session a full lease.
+//! Time during which the leader could not receive renewals does not count.
 
 use crate::id::SessionId;
 use std::collections::BTreeMap;
@@ -25,14 +26,25 @@ impl LeaseTable {
 
     /// Adds `elapsed` to each session's silence, and returns the sessions that expired.
     ///
-    /// `elapsed` is the time since the previous check. Call this only while the leader has a quorum.
-    pub fn handle_check(&mut self, sessions: &[SessionId], elapsed: Duration, lease: Duration) -> Vec<SessionId> {
+    /// `elapsed` is the time since the previous check. Call this only while the leader has a
+    /// quorum.
+    pub fn handle_check(
+        &mut self,
+        sessions: &[SessionId],
+        elapsed: Duration,
+        lease: Duration,
+    ) -> Vec<SessionId> {
         // Cap the step: after a long gap, the leader itself may have been paused.
         let step = elapsed.min(2 * CHECK_INTERVAL);
-        let silence = |session| self.silences.get(session).map_or(Duration::ZERO, |silence| *silence + step);
+        let silence =
+            |session| self.silences.get(session).map_or(Duration::ZERO, |silence| *silence + step);
         self.silences = sessions.iter().map(|session| (*session, silence(session))).collect();
 
-        self.silences.iter().filter(|(_, silence)| **silence >= lease).map(|(session, _)| *session).collect()
+        self.silences
+            .iter()
+            .filter(|(_, silence)| **silence >= lease)
+            .map(|(session, _)| *session)
+            .collect()
     }
 }
 
@@ -56,7 +68,10 @@ mod tests {
     fn a_pause_of_the_leader_is_not_counted_as_silence() {
         let mut table = LeaseTable::default();
         for _ in 0..3 {
-            assert_eq!(table.handle_check(&BOTH, Duration::from_secs(3600), Duration::from_secs(5)), []);
+            assert_eq!(
+                table.handle_check(&BOTH, Duration::from_secs(3600), Duration::from_secs(5)),
+                []
+            );
         }
     }
 }

@@ -1,11 +1,12 @@
 //! The decisions of the file system as pure functions, without I/O.
 //!
-//! This crate has the ids, units, limits, names, checksums and messages of the system, the metadata state machine, and
-//! the rules that place chunks, judge the health of nodes and repair lost copies. Functions receive the time and random
-//! numbers as arguments, and return what the caller has to do.
+//! This crate has the ids, units, limits, names, checksums and messages of the system, the metadata
+//! state machine, and the rules that place chunks, judge the health of nodes and repair lost
+//! copies. Functions receive the time and random numbers as arguments, and return what the caller
+//! has to do.
 //!
-//! Excluded: tokio, `async`, clocks, random numbers of the operating system, files and sockets. The crate has no
-//! dependency that provides them.
+//! Excluded: tokio, `async`, clocks, random numbers of the operating system, files and sockets. The
+//! crate has no dependency that provides them.
 
 pub mod backoff;
 pub mod build;

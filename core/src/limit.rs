@@ -1,7 +1,7 @@
 //! All fixed limits and time-outs of the system. Assertions check how they relate.
 //!
-//! These values are part of the protocol or of a storage format. The values that an operator can change are in
-//! [`crate::settings`].
+//! These values are part of the protocol or of a storage format. The values that an operator can
+//! change are in [`crate::settings`].
 
 mod joining;
 mod object;
@@ -132,7 +132,8 @@ pub const RESERVED_RANGES_MAX: usize = 32;
 pub const GROUPS_AHEAD_MAX: u32 = 256;
 /// Maximum size of one user's allocated but unreported chunks, in bytes.
 ///
-/// It covers all of the user's open uploads, because quotas do not count these chunks yet. Administrators have no limit.
+/// It covers all of the user's open uploads, because quotas do not count these chunks yet.
+/// Administrators have no limit.
 pub const UNREPORTED_BYTES_MAX: u64 = 64 << 30;
 /// Maximum number of small files that one user has prepared but not yet stored.
 ///
@@ -187,17 +188,20 @@ pub const DROPPED_COPIES_MAX: usize = 256;
 pub const DELETE_GRACE_MIN_MS: u64 = 15 * 60 * 1000;
 /// Minimum time without progress before an upload expires, in milliseconds.
 ///
-/// It applies if storage nodes are low on free space, or if a gateway opened the upload. It is long because a slow upload rarely reports progress.
+/// It applies if storage nodes are low on free space, or if a gateway opened the upload. It is long
+/// because a slow upload rarely reports progress.
 pub const UPLOAD_EXPIRY_MIN_MS: u64 = 60 * 60 * 1000;
 /// Time for which bytes replaced by an edit or merge stay readable, in milliseconds.
 pub const DISPLACED_KEPT_MS: u64 = 15 * 60 * 1000;
 /// Overwritten bytes that a user may always have waiting to be freed.
 ///
-/// Uploads into a directory with a quota wait while the user exceeds both this and twice the quota. These bytes cannot be freed early, so the limit allows overwriting at 73 MiB/s.
+/// Uploads into a directory with a quota wait while the user exceeds both this and twice the quota.
+/// These bytes cannot be freed early, so the limit allows overwriting at 73 MiB/s.
 pub const DISPLACED_BYTES_ALLOWED: u64 = 64 << 30;
 /// Bounds for the amount of freed, overwritten data that triggers an early backup.
 ///
-/// The backup lets storage nodes reclaim the space sooner. In bytes, before replication. [`DISPLACED_PART_PER_BACKUP`] sets the threshold within these bounds.
+/// The backup lets storage nodes reclaim the space sooner. In bytes, before replication.
+/// [`DISPLACED_PART_PER_BACKUP`] sets the threshold within these bounds.
 pub const DISPLACED_BYTES_PER_BACKUP: RangeInclusive<u64> = (1 << 20)..=(4 << 30);
 /// Freed, overwritten data triggers a backup when it reaches 1/N of the size of all files.
 pub const DISPLACED_PART_PER_BACKUP: u64 = 16;
@@ -247,7 +251,8 @@ pub const SESSION_SLOTS: usize = 32;
 pub const CLAIMED_FILES_MAX: u32 = 16 * 1024;
 /// Maximum number of locked ranges in one file, across all sessions.
 ///
-/// A session that only holds the file counts as one range. A user must leave as many free as it takes.
+/// A session that only holds the file counts as one range. A user must leave as many free as it
+/// takes.
 pub const FILE_LOCKS_MAX: usize = 2048;
 /// Limit for the unused bytes in the blobs of edited files, as a multiple of the quota.
 ///
@@ -290,7 +295,8 @@ pub const OVERDRAWN_QUOTAS_MAX: usize = 64;
 
 /// Maximum number of names that a listing page skips because they are not in the snapshot.
 pub const ABSENT_NAMES_PER_PAGE_MAX: usize = 2048;
-/// Maximum number of rows of deleted snapshots, or of checked hard links, that one log entry handles.
+/// Maximum number of rows of deleted snapshots, or of checked hard links, that one log entry
+/// handles.
 pub const SNAPSHOT_ROWS_PER_ENTRY_MAX: usize = 1024;
 
 /// How long an expired session can still be resumed, in milliseconds of cluster time.
@@ -325,7 +331,8 @@ pub const CLIENT_CLOCK_AHEAD_MAX_MS: u64 = 5 * 60 * 1000;
 
 /// Maximum number of items of the trash that one Raft entry removes from the state, or purges.
 pub const FREED_VERSIONS_PER_ENTRY_MAX: usize = 256;
-/// Maximum number of extents, and of other rows of versions, that one Raft entry removes from the state.
+/// Maximum number of extents, and of other rows of versions, that one Raft entry removes from the
+/// state.
 pub const FREED_EXTENTS_PER_ENTRY_MAX: usize = 4096;
 /// Maximum number of chunk groups that one Raft entry deletes.
 pub const FREED_GROUPS_PER_ENTRY_MAX: u32 = 512;
@@ -455,11 +462,13 @@ pub const EXTRA_READS_BURST: u32 = 8;
 
 /// Maximum number of chunks that a storage node receives from clients at once.
 ///
-/// Each write needs memory for its QUIC receive window and its forward buffers, whatever the chunk size.
+/// Each write needs memory for its QUIC receive window and its forward buffers, whatever the chunk
+/// size.
 pub const PRIMARY_WRITES_MAX: usize = 32;
 /// Maximum number of replicas that a storage node receives from other nodes at once.
 ///
-/// These writes have their own limit, so that two nodes that forward chunks to each other cannot deadlock.
+/// These writes have their own limit, so that two nodes that forward chunks to each other cannot
+/// deadlock.
 pub const REPLICA_WRITES_MAX: usize = 96;
 /// Maximum size of one disk read or write of chunk data, in bytes.
 pub const DISK_PIECE_BYTES: usize = 512 * 1024;
@@ -543,8 +552,14 @@ const _: () = {
 
     // A retry must find the file that the first attempt stored, even if it was deleted immediately.
     assert!(PURGE_DELAY_MS < DISPLACED_KEPT_MS && DISPLACED_KEPT_MS <= DELETE_GRACE_MIN_MS);
-    assert!(COMMIT_WAIT_MS > ORDER_LEASE_MS + PENDING_COPY_LEASE_MS, "a commit outlasts a lost repair order");
-    assert!(EVENTS_PAGE_MAX * (EVENT_NAME_BYTES_MAX + 512) < COMMAND_BYTES_MAX, "a page of events fits the log");
+    assert!(
+        COMMIT_WAIT_MS > ORDER_LEASE_MS + PENDING_COPY_LEASE_MS,
+        "a commit outlasts a lost repair order"
+    );
+    assert!(
+        EVENTS_PAGE_MAX * (EVENT_NAME_BYTES_MAX + 512) < COMMAND_BYTES_MAX,
+        "a page of events fits the log"
+    );
     assert!(SMALL_FILE_MS < RESERVED_IDS_MS);
     assert!(
         DELETED_NAMES_BYTES + NAME_BYTES_MAX + DELETED_FILES_MAX * 32 < COMMAND_BYTES_MAX,
@@ -552,32 +567,60 @@ const _: () = {
     );
 
     assert!(COMPONENT_BYTES_MAX <= NAME_BYTES_MAX);
-    assert!(NAME_BYTES_MAX <= u16::MAX as usize, "a directory keeps the length of the longest name below it");
+    assert!(
+        NAME_BYTES_MAX <= u16::MAX as usize,
+        "a directory keeps the length of the longest name below it"
+    );
     assert!(FILE_LOCKS_MAX * 64 < COMMAND_BYTES_MAX, "the locks of a file fit the log, and a page");
     assert!(COMMAND_BYTES_MAX <= RAFT_APPEND_BYTES_MAX, "an entry fits an append");
     assert!(RAFT_APPEND_BYTES_MAX < RAFT_MESSAGE_BYTES_MAX, "an append fits a message");
 
     assert!(CLIENT_IN_FLIGHT_BYTES >= CHUNK_BYTES_MAX as usize);
-    assert!(READ_STILL_MIN_MS <= READ_STILL_MAX_MS && READ_STILL_MAX_MS < 1000, "a bad node costs less than a second");
+    assert!(
+        READ_STILL_MIN_MS <= READ_STILL_MAX_MS && READ_STILL_MAX_MS < 1000,
+        "a bad node costs less than a second"
+    );
     assert!(DISK_PIECE_BYTES.is_multiple_of(BLOCK_BYTES as usize), "a piece consists of blocks");
     assert!(DISK_PIECE_BYTES <= FORWARD_BUFFER_BYTES, "a piece fits a forward's buffer");
 
-    // The largest report is a receipt with a digest, a chunk id, an epoch, an order mark and a target node.
-    assert!(REPORTS_PER_HEARTBEAT_MAX * 128 < COMMAND_BYTES_MAX, "an entry full of reports fits the log");
-    assert!(2 * REPAIR_COPIES_PER_NODE_MAX <= ORDERS_PER_HEARTBEAT_MAX, "copies to send and copies to check");
+    // The largest report is a receipt with a digest, a chunk id, an epoch, an order mark and a
+    // target node.
+    assert!(
+        REPORTS_PER_HEARTBEAT_MAX * 128 < COMMAND_BYTES_MAX,
+        "an entry full of reports fits the log"
+    );
+    assert!(
+        2 * REPAIR_COPIES_PER_NODE_MAX <= ORDERS_PER_HEARTBEAT_MAX,
+        "copies to send and copies to check"
+    );
     assert!(ORDERS_PER_HEARTBEAT_MAX < COPIES_QUEUED_MAX);
     assert!(COPIES_AT_ONCE_MAX < REPLICA_WRITES_MAX, "copies leave room for writes of clients");
 
     assert!(STORE_READS_PER_CLIENT_MAX < STORE_READS_MAX, "one client leaves reads to others");
-    assert!(PRIMARY_WRITES_PER_CLIENT_MAX < PRIMARY_WRITES_MAX, "one client leaves writes to others");
+    assert!(
+        PRIMARY_WRITES_PER_CLIENT_MAX < PRIMARY_WRITES_MAX,
+        "one client leaves writes to others"
+    );
     assert!(COPY_CHECKS_PER_CLIENT_MAX < COPY_CHECKS_MAX, "one client leaves checks to others");
-    assert!(METADATA_REQUESTS_PER_CLIENT_MAX < METADATA_REQUESTS_MAX, "one client leaves requests to others");
+    assert!(
+        METADATA_REQUESTS_PER_CLIENT_MAX < METADATA_REQUESTS_MAX,
+        "one client leaves requests to others"
+    );
 
     assert!(ORDER_WITHIN_MS < ORDER_LEASE_MS, "an order is given up before it is planned again");
-    assert!(CONTROL_KEEP_ALIVE_MS * 2 < CONTROL_IDLE_MS, "one lost keep-alive does not end a connection");
-    assert!(STORAGE_KEEP_ALIVE_MS * 2 < STORAGE_IDLE_MS, "one lost keep-alive does not end a connection");
+    assert!(
+        CONTROL_KEEP_ALIVE_MS * 2 < CONTROL_IDLE_MS,
+        "one lost keep-alive does not end a connection"
+    );
+    assert!(
+        STORAGE_KEEP_ALIVE_MS * 2 < STORAGE_IDLE_MS,
+        "one lost keep-alive does not end a connection"
+    );
     assert!(METADATA_ATTEMPT_MS < CONTROL_IDLE_MS);
-    assert!(STILL_WORKING_INTERVAL_MS < METADATA_ATTEMPT_MS, "a leader that still works does not count as failed");
+    assert!(
+        STILL_WORKING_INTERVAL_MS < METADATA_ATTEMPT_MS,
+        "a leader that still works does not count as failed"
+    );
 
     // A new request is never mistaken for an old retry.
     assert!(STATE_TIME_BEHIND_MAX_MS + CLUSTER_TIME_KEPT_MS < REQUEST_KEPT_MS / 2);
@@ -589,13 +632,26 @@ const _: () = {
             + LIST_PAGE_BYTES_MAX
             < MESSAGE_BYTES_MAX
     );
-    assert!(REVOCATIONS_PAGE_MAX * 160 < COMMAND_BYTES_MAX, "a page of the longest names fits the log");
+    assert!(
+        REVOCATIONS_PAGE_MAX * 160 < COMMAND_BYTES_MAX,
+        "a page of the longest names fits the log"
+    );
     assert!(EXTENTS_PAGE_MAX * 64 < MESSAGE_BYTES_MAX);
-    assert!(COMMIT_RANGES_MAX * 16 + NAME_BYTES_MAX < COMMAND_BYTES_MAX * 3 / 4, "a commit fits the log");
-    assert!(RANGE_EXTENTS_CROWDED.is_multiple_of(CROWDED_REPORT_EXTENTS) && RANGE_EXTENTS_CROWDED < RANGE_EXTENTS_MAX);
+    assert!(
+        COMMIT_RANGES_MAX * 16 + NAME_BYTES_MAX < COMMAND_BYTES_MAX * 3 / 4,
+        "a commit fits the log"
+    );
+    assert!(
+        RANGE_EXTENTS_CROWDED.is_multiple_of(CROWDED_REPORT_EXTENTS)
+            && RANGE_EXTENTS_CROWDED < RANGE_EXTENTS_MAX
+    );
 
-    // A merged range must be below the extent limit. A merge leaves one extent before each kept hole, and two for each large extent. So writes of whole blocks never wait.
-    assert!(RANGE_BYTES / KEPT_HOLE_BYTES_MIN + 4 * RANGE_BYTES / JOINED_EXTENT_BYTES_MAX < RANGE_EXTENTS_MAX);
+    // A merged range must be below the extent limit. A merge leaves one extent before each kept
+    // hole, and two for each large extent. So writes of whole blocks never wait.
+    assert!(
+        RANGE_BYTES / KEPT_HOLE_BYTES_MIN + 4 * RANGE_BYTES / JOINED_EXTENT_BYTES_MAX
+            < RANGE_EXTENTS_MAX
+    );
     assert!(LIST_PAGE_BYTES_MAX + NAME_BYTES_MAX < MESSAGE_BYTES_MAX);
     assert!(LOCATE_PAGE_MAX * CHUNKS_PER_GROUP as usize * 64 < MESSAGE_BYTES_MAX);
 };

@@ -1,10 +1,12 @@
 //! Judges the health of storage nodes by their heartbeats. Runs on the metadata leader.
 //!
-//! Each newly elected leader starts with a new [`HealthTracker`]. The silence of a node counts from the last heartbeat
-//! that this leader received, or from the election. No node is considered dead until the leader has listened for
-//! `dead_after_ms`. Time in which the leader's own process was paused does not count as silence.
+//! Each newly elected leader starts with a new [`HealthTracker`]. The silence of a node counts from
+//! the last heartbeat that this leader received, or from the election. No node is considered dead
+//! until the leader has listened for `dead_after_ms`. Time in which the leader's own process was
+//! paused does not count as silence.
 //!
-//! Excluded: clocks, and decisions about replicas. A dead node's replicas stay recorded, and readers skip them. Times are durations since any fixed moment.
+//! Excluded: clocks, and decisions about replicas. A dead node's replicas stay recorded, and
+//! readers skip them. Times are durations since any fixed moment.
 
 use crate::host::{DescribedNodes, DiskPresence, HostAbsences};
 use crate::id::{Incarnation, NodeId, NodeName};
@@ -115,7 +117,9 @@ pub enum HealthCause {
 impl fmt::Display for HealthCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            HealthCause::Heartbeat { incarnation } => write!(f, "heartbeat of incarnation {incarnation}"),
+            HealthCause::Heartbeat { incarnation } => {
+                write!(f, "heartbeat of incarnation {incarnation}")
+            }
             HealthCause::Silence { silent_ms } => write!(f, "no heartbeat for {silent_ms} ms"),
             HealthCause::NeverHeard { listened_ms } => {
                 write!(f, "no heartbeat since the leader was elected {listened_ms} ms ago")
@@ -144,7 +148,8 @@ impl HealthTracker {
 
     /// Changes the settings.
     ///
-    /// Nodes may still use the old heartbeat interval, so the longer of the old and new time-outs apply until the old `suspect_after_ms` has passed.
+    /// Nodes may still use the old heartbeat interval, so the longer of the old and new time-outs
+    /// apply until the old `suspect_after_ms` has passed.
     pub fn change_settings(&mut self, settings: ClusterSettings, now: Duration) {
         let lenient = settings.lenient(&self.settings);
         self.next_settings = Some((now.saturating_add(self.settings.suspect_after()), settings));
@@ -155,7 +160,9 @@ impl HealthTracker {
     ///
     /// Call this before the other methods, and at least once per second.
     ///
-    /// A long gap since the last call means that this process was paused and may have missed heartbeats. The gap counts neither as the nodes' silence, nor towards the time that a new leader must wait before declaring nodes dead.
+    /// A long gap since the last call means that this process was paused and may have missed
+    /// heartbeats. The gap counts neither as the nodes' silence, nor towards the time that a new
+    /// leader must wait before declaring nodes dead.
     pub fn advance(&mut self, now: Duration) -> Option<Duration> {
         if let Some((_, settings)) = self.next_settings.take_if(|(at, _)| *at <= now) {
             self.settings = settings;
@@ -163,7 +170,8 @@ impl HealthTracker {
 
         let gap = now.saturating_sub(self.last_active_at);
         self.last_active_at = self.last_active_at.max(now);
-        let suspect_after = self.settings.suspect_after().max(Duration::from_millis(LEADER_HELD_UP_MIN_MS));
+        let suspect_after =
+            self.settings.suspect_after().max(Duration::from_millis(LEADER_HELD_UP_MIN_MS));
         let gap_max = suspect_after.min(Duration::from_millis(LEADER_HELD_UP_MS));
         if gap <= gap_max {
             return None;
@@ -203,8 +211,14 @@ impl HealthTracker {
     /// Returns the nodes that `node` should probe: the next live ones in a ring ordered by id.
     #[must_use]
     pub fn probed_by(&self, node: NodeId, now: Duration) -> Vec<NodeId> {
-        let ring = self.heartbeats.range(node..).chain(self.heartbeats.range(..node)).map(|(other, _)| *other);
-        ring.filter(|other| *other != node && self.health(*other, now) == Health::Alive).take(PROBED_NODES).collect()
+        let ring = self
+            .heartbeats
+            .range(node..)
+            .chain(self.heartbeats.range(..node))
+            .map(|(other, _)| *other);
+        ring.filter(|other| *other != node && self.health(*other, now) == Health::Alive)
+            .take(PROBED_NODES)
+            .collect()
     }
 
     /// Records which nodes `reporter` failed to reach, replacing its previous report.
@@ -214,7 +228,8 @@ impl HealthTracker {
         let mut failed_nodes = self.probed_by(reporter, now);
         failed_nodes.retain(|node| unreached.contains(node));
 
-        self.unreached.retain(|(node, prober), _| *prober != reporter || failed_nodes.contains(node));
+        self.unreached
+            .retain(|(node, prober), _| *prober != reporter || failed_nodes.contains(node));
         for node in failed_nodes {
             self.unreached.entry((node, reporter)).or_insert(now);
         }
@@ -246,7 +261,8 @@ impl HealthTracker {
     /// Returns a node's health and the reason for it.
     fn judge(&self, node: NodeId, now: Duration) -> (Health, HealthCause) {
         let heartbeat = self.heartbeats.get(&node);
-        let silence = now.saturating_sub(heartbeat.map_or(self.became_leader_at, |heartbeat| heartbeat.at));
+        let silence =
+            now.saturating_sub(heartbeat.map_or(self.became_leader_at, |heartbeat| heartbeat.at));
         let silent_ms = whole_milliseconds(silence);
         let silence_cause = match heartbeat {
             Some(_) => HealthCause::Silence { silent_ms },
@@ -257,12 +273,15 @@ impl HealthTracker {
             _ if silence >= self.settings.dead_after() => (Health::Dead, silence_cause),
             _ if silence >= self.settings.suspect_after() => (Health::Suspect, silence_cause),
             Some(heartbeat) if heartbeat.leaving => (Health::Suspect, HealthCause::Leaving),
-            Some(heartbeat) => (Health::Alive, HealthCause::Heartbeat { incarnation: heartbeat.incarnation }),
+            Some(heartbeat) => {
+                (Health::Alive, HealthCause::Heartbeat { incarnation: heartbeat.incarnation })
+            }
             None => (Health::Unknown, silence_cause),
         }
     }
 
-    /// Returns true once this leader has received heartbeats for long enough to consider a node dead.
+    /// Returns true once this leader has received heartbeats for long enough to consider a node
+    /// dead.
     #[must_use]
     pub fn has_listened(&self, now: Duration) -> bool {
         now.saturating_sub(self.became_leader_at) >= self.settings.dead_after()
@@ -349,12 +368,15 @@ impl HealthTracker {
     ///
     /// Nodes that are silent or shutting down never count as slow.
     fn is_slow(&self, node: NodeId, now: Duration) -> bool {
-        matches!(self.health(node, now), Health::Alive | Health::Unknown) && self.slow_peers.is_slow(node, now)
+        matches!(self.health(node, now), Health::Alive | Health::Unknown)
+            && self.slow_peers.is_slow(node, now)
     }
 
     /// Returns the registered nodes that can receive new chunks.
     ///
-    /// Live nodes are preferred. Nodes that have not yet sent a heartbeat to this leader also qualify, so that writes continue after an election. Nodes with a full or failed disk are excluded.
+    /// Live nodes are preferred. Nodes that have not yet sent a heartbeat to this leader also
+    /// qualify, so that writes continue after an election. Nodes with a full or failed disk are
+    /// excluded.
     #[must_use]
     pub fn candidates(
         &self,
@@ -368,9 +390,17 @@ impl HealthTracker {
                 Health::Suspect | Health::Dead => return None,
             };
 
-            let StorageLoad { available_bytes, writes, refuses_chunks, .. } = self.load(node).unwrap_or_default();
+            let StorageLoad { available_bytes, writes, refuses_chunks, .. } =
+                self.load(node).unwrap_or_default();
             let slow = self.is_slow(node, now);
-            (!refuses_chunks).then_some(PlacementCandidate { node, available_bytes, writes, fresh, slow, domains })
+            (!refuses_chunks).then_some(PlacementCandidate {
+                node,
+                available_bytes,
+                writes,
+                fresh,
+                slow,
+                domains,
+            })
         };
 
         registered.into_iter().filter_map(candidate).collect()

@@ -1,6 +1,7 @@
 //! Failure domains: groups of storage nodes that can fail together.
 //!
-//! A zone contains racks, and a rack contains hosts. A chunk's replicas are spread over zones first, then over racks, then over hosts.
+//! A zone contains racks, and a rack contains hosts. A chunk's replicas are spread over zones
+//! first, then over racks, then over hosts.
 
 use crate::checksum::Digest;
 use crate::id::NodeId;
@@ -68,7 +69,8 @@ impl Location {
     /// Returns true if `name` consists of at most 63 ASCII letters, digits and `-_.:`.
     #[must_use]
     pub fn is_name(name: &str) -> bool {
-        name.len() <= 63 && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:".contains(letter))
+        name.len() <= 63
+            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:".contains(letter))
     }
 
     /// Returns the names in the order of [`LEVELS`].
@@ -81,7 +83,8 @@ impl Location {
     #[must_use]
     pub fn domains(&self) -> Domains {
         Domains(std::array::from_fn(|level| {
-            // Hash the whole path, so that equal names in different zones or racks get different ids.
+            // Hash the whole path, so that equal names in different zones or racks get different
+            // ids.
             let digest = Digest::of(self.names()[..=level].join("/").as_bytes());
             u64::from_le_bytes(std::array::from_fn(|byte| digest.0[byte]))
         }))
@@ -90,7 +93,9 @@ impl Location {
 
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.names().into_iter().filter(|name| !name.is_empty()).collect::<Vec<_>>().join("/"))
+        f.write_str(
+            &self.names().into_iter().filter(|name| !name.is_empty()).collect::<Vec<_>>().join("/"),
+        )
     }
 }
 
@@ -123,9 +128,13 @@ impl Domains {
     #[must_use]
     pub fn renumbered(nodes: &[Domains]) -> Vec<Domains> {
         // A domain's new id is the index of its first node.
-        let first_index =
-            |node, kind: DomainKind| nodes.iter().take_while(|other| kind.of(**other) != kind.of(node)).count();
-        nodes.iter().map(|node| Domains(DomainKind::ALL.map(|kind| first_index(*node, kind) as u64))).collect()
+        let first_index = |node, kind: DomainKind| {
+            nodes.iter().take_while(|other| kind.of(**other) != kind.of(node)).count()
+        };
+        nodes
+            .iter()
+            .map(|node| Domains(DomainKind::ALL.map(|kind| first_index(*node, kind) as u64)))
+            .collect()
     }
 }
 
@@ -137,9 +146,15 @@ pub fn others(replicas: &[Domains], index: usize) -> Vec<Domains> {
 
 /// Returns true if a replica on `node` would share a host only for lack of a usable one.
 ///
-/// The chunk has `replicas` and should have `replication`. `hosts` is the number of hosts that stay in the cluster, including dead ones.
+/// The chunk has `replicas` and should have `replication`. `hosts` is the number of hosts that stay
+/// in the cluster, including dead ones.
 #[must_use]
-pub fn is_temporary_replica(node: Domains, replicas: &[Domains], replication: usize, hosts: usize) -> bool {
+pub fn is_temporary_replica(
+    node: Domains,
+    replicas: &[Domains],
+    replication: usize,
+    hosts: usize,
+) -> bool {
     if DomainKind::Host.is_new(node, replicas) {
         return false;
     }
@@ -152,12 +167,17 @@ pub fn is_temporary_replica(node: Domains, replicas: &[Domains], replication: us
 
 /// Chooses up to `count` of the `nodes`, spread over as many failure domains as possible.
 ///
-/// Ties go to the lowest id. `used_domains` holds the domains of earlier choices, and the new ones are appended to it.
-pub fn spread(mut nodes: Vec<(NodeId, Domains)>, count: usize, used_domains: &mut Vec<Domains>) -> Vec<NodeId> {
+/// Ties go to the lowest id. `used_domains` holds the domains of earlier choices, and the new ones
+/// are appended to it.
+pub fn spread(
+    mut nodes: Vec<(NodeId, Domains)>,
+    count: usize,
+    used_domains: &mut Vec<Domains>,
+) -> Vec<NodeId> {
     let mut chosen_nodes = Vec::new();
     while chosen_nodes.len() < count
-        && let Some(best) =
-            (0..nodes.len()).min_by_key(|index| (nodes[*index].1.overlap(used_domains), nodes[*index].0))
+        && let Some(best) = (0..nodes.len())
+            .min_by_key(|index| (nodes[*index].1.overlap(used_domains), nodes[*index].0))
     {
         let (node, domains) = nodes.swap_remove(best);
         chosen_nodes.push(node);
@@ -167,10 +187,14 @@ pub fn spread(mut nodes: Vec<(NodeId, Domains)>, count: usize, used_domains: &mu
 }
 
 /// Returns true if moving one replica to one of the `candidates` would improve the spread.
-pub fn can_improve(replicas: &[Domains], candidates: impl Iterator<Item = Domains> + Clone) -> bool {
+pub fn can_improve(
+    replicas: &[Domains],
+    candidates: impl Iterator<Item = Domains> + Clone,
+) -> bool {
     (0..replicas.len()).any(|index| {
         let others = others(replicas, index);
         let current_overlap = replicas[index].overlap(&others);
-        current_overlap > Overlap::default() && candidates.clone().any(|node| node.overlap(&others) < current_overlap)
+        current_overlap > Overlap::default()
+            && candidates.clone().any(|node| node.overlap(&others) < current_overlap)
     })
 }

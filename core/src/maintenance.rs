@@ -1,8 +1,11 @@
 //! Decides whether nodes can safely go into maintenance.
 //!
-//! Chunks must stay readable, writes must stay possible, and the metadata nodes must keep a majority.
+//! Chunks must stay readable, writes must stay possible, and the metadata nodes must keep a
+//! majority.
 //!
-//! Only nodes that are alive and active count as available. An operator may switch off a node in maintenance at any moment, and a draining node when its drain ends. The same goes for a metadata node whose host has all its storage nodes in maintenance.
+//! Only nodes that are alive and active count as available. An operator may switch off a node in
+//! maintenance at any moment, and a draining node when its drain ends. The same goes for a metadata
+//! node whose host has all its storage nodes in maintenance.
 
 use crate::health::{Majority, member_host};
 use crate::id::NodeId;
@@ -42,10 +45,15 @@ pub fn members_on_hosts(
     host: Option<&str>,
     is_chosen: impl Fn(&StorageNodeInfo) -> bool,
 ) -> BTreeSet<NodeId> {
-    let hosts: Vec<_> = storage.iter().map(|node| (node.address.address.ip(), node.location.host.as_str())).collect();
+    let hosts: Vec<_> = storage
+        .iter()
+        .map(|node| (node.address.address.ip(), node.location.host.as_str()))
+        .collect();
     let is_affected = |member: &&MetadataNodeInfo| {
-        let mut neighbours =
-            storage.iter().filter(|node| node.address.address.ip() == member.address.address.ip()).peekable();
+        let mut neighbours = storage
+            .iter()
+            .filter(|node| node.address.address.ip() == member.address.address.ip())
+            .peekable();
         let is_on_named_host = host == Some(&member_host(member.address, &hosts));
         is_on_named_host || (neighbours.peek().is_some() && neighbours.all(&is_chosen))
     };
@@ -55,7 +63,8 @@ pub fn members_on_hosts(
 
 /// Checks whether the metadata nodes in `leaving` can go offline.
 ///
-/// If not, returns one of them and the risk. The nodes in `excused` are already in maintenance, and those in `full` have nearly full disks.
+/// If not, returns one of them and the risk. The nodes in `excused` are already in maintenance, and
+/// those in `full` have nearly full disks.
 #[must_use]
 pub fn find_member_risk(
     leaving: &BTreeSet<NodeId>,
@@ -65,22 +74,30 @@ pub fn find_member_risk(
     full: &[NodeId],
 ) -> Option<(NodeId, MaintenanceRisk)> {
     // There is no new risk if all the leaving nodes are already degraded.
-    let working_member =
-        members.iter().find(|member| leaving.contains(&member.address.node) && !member.is_degraded())?;
+    let working_member = members
+        .iter()
+        .find(|member| leaving.contains(&member.address.node) && !member.is_degraded())?;
 
-    let in_maintenance =
-        members_on_hosts(members, storage, None, |node| matches!(node.mode, NodeMode::Maintenance { .. }));
-    let is_offline = |node| leaving.contains(&node) || in_maintenance.contains(&node) || excused.contains(&node);
+    let in_maintenance = members_on_hosts(members, storage, None, |node| {
+        matches!(node.mode, NodeMode::Maintenance { .. })
+    });
+    let is_offline =
+        |node| leaving.contains(&node) || in_maintenance.contains(&node) || excused.contains(&node);
     let votes = Majority::without(members, is_offline);
     if !votes.holds() {
         return Some((working_member.address.node, MaintenanceRisk::Majority(votes)));
     }
 
-    // Ignore full disks if uploads are refused already. The maintenance may be meant to fix such a disk.
+    // Ignore full disks if uploads are refused already. The maintenance may be meant to fix such a
+    // disk.
     let has_space_now = Majority::without(members, |node| full.contains(&node)).holds();
-    let votes_with_space = Majority::without(members, |node| is_offline(node) || full.contains(&node));
+    let votes_with_space =
+        Majority::without(members, |node| is_offline(node) || full.contains(&node));
     if has_space_now && !votes_with_space.holds() {
-        return Some((working_member.address.node, MaintenanceRisk::MetadataSpace(votes_with_space)));
+        return Some((
+            working_member.address.node,
+            MaintenanceRisk::MetadataSpace(votes_with_space),
+        ));
     }
 
     None
@@ -88,7 +105,8 @@ pub fn find_member_risk(
 
 /// Returns the risk of taking the storage node `node` offline, or `None` if it is safe.
 ///
-/// `nodes` are all storage nodes. `on_node` has the totals for the node's chunks, not counting its own replicas.
+/// `nodes` are all storage nodes. `on_node` has the totals for the node's chunks, not counting its
+/// own replicas.
 #[must_use]
 pub fn find_risk(
     node: NodeId,
@@ -106,11 +124,18 @@ pub fn find_risk(
 
     let takes_writes = |info: &&StorageNodeInfo| {
         let has_space = info.load.is_some_and(|load| !load.refuses_chunks);
-        info.health == Health::Alive && info.mode == NodeMode::Active && has_space && info.unreachable.is_none()
+        info.health == Health::Alive
+            && info.mode == NodeMode::Active
+            && has_space
+            && info.unreachable.is_none()
     };
     let domains = |info: &StorageNodeInfo| info.location.domains();
-    let writable_nodes: Vec<Domains> =
-        nodes.iter().filter(|info| info.address.node != node).filter(takes_writes).map(domains).collect();
+    let writable_nodes: Vec<Domains> = nodes
+        .iter()
+        .filter(|info| info.address.node != node)
+        .filter(takes_writes)
+        .map(domains)
+        .collect();
 
     let topology = Topology::of(&nodes.iter().map(domains).collect::<Vec<_>>());
     let quorum = WriteQuorum::new(settings.replication, topology, settings);
@@ -124,25 +149,34 @@ impl fmt::Display for MaintenanceRisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             MaintenanceRisk::Chunks(chunks) => {
-                write!(f, "{} no copy on a node that is alive and active", count(chunks, "chunk has", "chunks have"))
+                write!(
+                    f,
+                    "{} no copy on a node that is alive and active",
+                    count(chunks, "chunk has", "chunks have")
+                )
             }
             MaintenanceRisk::Domains(shortage) => shortage.fmt(f),
             MaintenanceRisk::Majority(Majority { left, needed }) => {
                 let needed = count(needed as u64, "metadata node", "metadata nodes");
                 write!(
                     f,
-                    "the cluster would stop: a majority needs {needed}, and {left} would be working and not in maintenance"
+                    "the cluster would stop: a majority needs {needed}, and {left} would be \
+                     working and not in maintenance"
                 )
             }
             MaintenanceRisk::MetadataSpace(Majority { left, needed }) => {
                 write!(
                     f,
-                    "uploads would be refused: they need {needed} metadata nodes with free space, and {left} would be left"
+                    "uploads would be refused: they need {needed} metadata nodes with free space, \
+                     and {left} would be left"
                 )
             }
             MaintenanceRisk::Writes { needed, left } => {
                 let needed = count(needed.into(), "storage node", "storage nodes");
-                write!(f, "a write needs {needed}, and only {left} would be alive, active and writable")
+                write!(
+                    f,
+                    "a write needs {needed}, and only {left} would be alive, active and writable"
+                )
             }
         }
     }
@@ -154,12 +188,21 @@ impl fmt::Display for MaintenanceRisk {
 ///
 /// # Errors
 /// [`Refusal::NodeNeeded`], [`Refusal::DomainNeeded`].
-pub fn check_left(replication: u8, quorum: WriteQuorum, others: &[Domains], mode: NodeMode) -> Result<(), Refusal> {
+pub fn check_left(
+    replication: u8,
+    quorum: WriteQuorum,
+    others: &[Domains],
+    mode: NodeMode,
+) -> Result<(), Refusal> {
     if others.len() < usize::from(replication) {
-        return Err(Refusal::NodeNeeded { replication, left: u32::try_from(others.len()).unwrap_or(u32::MAX) });
+        return Err(Refusal::NodeNeeded {
+            replication,
+            left: u32::try_from(others.len()).unwrap_or(u32::MAX),
+        });
     }
 
-    // Refuse a drain that leaves too few failure domains: uploads would stop, and the moved replicas would be less spread than the write quorum requires.
+    // Refuse a drain that leaves too few failure domains: uploads would stop, and the moved
+    // replicas would be less spread than the write quorum requires.
     match quorum.shortage(others) {
         Some(shortage) if mode == NodeMode::Draining => Err(Refusal::DomainNeeded(shortage)),
         _ => Ok(()),

@@ -1,9 +1,13 @@
 //! Decides which bytes of a file a merge uploads again.
 //!
-//! Edits leave two kinds of waste. A *crowded* range has so many extents that it is slow to read. A *sparse* blob takes its full space although the file uses little of it. Both are merged page by page, so each commit is small and the work can stop at any point.
+//! Edits leave two kinds of waste. A *crowded* range has so many extents that it is slow to read. A
+//! *sparse* blob takes its full space although the file uses little of it. Both are merged page by
+//! page, so each commit is small and the work can stop at any point.
 
 use crate::id::BlobNumber;
-use crate::limit::{JOINED_EXTENT_BYTES_MAX, KEPT_HOLE_BYTES_MIN, RANGE_BYTES, SWEPT_BLOBS_MAX, WASTED_BYTES_MAX};
+use crate::limit::{
+    JOINED_EXTENT_BYTES_MAX, KEPT_HOLE_BYTES_MIN, RANGE_BYTES, SWEPT_BLOBS_MAX, WASTED_BYTES_MAX,
+};
 use crate::range::FileSpan;
 use crate::wire::metadata::{EditedRange, Extent, ExtentList, FileInfo};
 use std::collections::BTreeMap;
@@ -56,12 +60,14 @@ impl MergeStep {
 
 /// Plans a step that joins each run of small extents in a page.
 ///
-/// Large extents stay, so that an append-only file is not rewritten repeatedly. Holes stay unless they are smaller than a local disk block.
+/// Large extents stay, so that an append-only file is not rewritten repeatedly. Holes stay unless
+/// they are smaller than a local disk block.
 #[must_use]
 pub fn plan_join(page: &ExtentList) -> MergeStep {
     let is_small = |extent: &Extent| extent.length < JOINED_EXTENT_BYTES_MAX;
-    let can_join =
-        |a: &Extent, b: &Extent| is_small(a) && is_small(b) && b.offset - a.span().end() < KEPT_HOLE_BYTES_MIN;
+    let can_join = |a: &Extent, b: &Extent| {
+        is_small(a) && is_small(b) && b.offset - a.span().end() < KEPT_HOLE_BYTES_MIN
+    };
 
     let runs = page.extents.chunk_by(can_join).filter_map(|run| match run {
         [first, .., last] => Some((first.offset..last.span().end()).into()),
@@ -92,11 +98,14 @@ impl BlobUsage {
 
     /// Plans a step that rewrites the page's extents whose blobs are under two thirds used.
     ///
-    /// Call [`BlobUsage::add`] for all pages first. After the rewrite, the blobs take at most 1.5 times the file's data. So half of the file must be overwritten before it is wasteful again.
+    /// Call [`BlobUsage::add`] for all pages first. After the rewrite, the blobs take at most 1.5
+    /// times the file's data. So half of the file must be overwritten before it is wasteful again.
     #[must_use]
     pub fn plan_rewrite(&self, page: &ExtentList) -> MergeStep {
         let is_sparse = |extent: &&Extent| {
-            self.used.get(&extent.blob).is_some_and(|used_bytes| *used_bytes < extent.blob_size - extent.blob_size / 3)
+            self.used
+                .get(&extent.blob)
+                .is_some_and(|used_bytes| *used_bytes < extent.blob_size - extent.blob_size / 3)
         };
         MergeStep::new(page.extents.iter().filter(is_sparse).map(Extent::span), page.end)
     }
@@ -137,7 +146,8 @@ mod tests {
 
     #[test]
     fn a_join_leaves_large_extents_and_single_small_ones() {
-        let extents = [(0..1, 1), (1..LARGE + 1, 1), (LARGE + 1..LARGE + 2, 1), (LARGE + 2..LARGE + 9, 1)];
+        let extents =
+            [(0..1, 1), (1..LARGE + 1, 1), (LARGE + 1..LARGE + 2, 1), (LARGE + 2..LARGE + 9, 1)];
         assert_eq!(plan_join(&page(&extents)), step(&[(LARGE + 1, LARGE + 9)], END));
     }
 
@@ -150,7 +160,10 @@ mod tests {
     #[test]
     fn a_blob_is_rewritten_if_less_than_two_thirds_of_it_are_used() {
         let with_rest = |end| rewritten(&[(0..300, 900), (300..310, 10), (400..end, 900)]);
-        assert_eq!([with_rest(699), with_rest(700)], [step(&[(0, 300), (400, 699)], END), step(&[], END)]);
+        assert_eq!(
+            [with_rest(699), with_rest(700)],
+            [step(&[(0, 300), (400, 699)], END), step(&[], END)]
+        );
     }
 
     #[test]

@@ -1,24 +1,37 @@
 //! The metadata state machine: all files, their chunks, and the locations of the replicas.
 //!
-//! The Raft log has an [`Entry`] for each change. [`apply`] computes how an entry changes the state, which is an
-//! ordered map of byte strings. `apply` is a pure function: the same log gives the same state on every node, however
-//! the entries are batched. The leader adds to an entry what cannot be derived from the state, such as the time and the
-//! chosen storage nodes. `apply` checks these values.
+//! The Raft log has an [`Entry`] for each change. [`apply`] computes how an entry changes the
+//! state, which is an ordered map of byte strings. `apply` is a pure function: the same log gives
+//! the same state on every node, however the entries are batched. The leader adds to an entry what
+//! cannot be derived from the state, such as the time and the chosen storage nodes. `apply` checks
+//! these values.
 //!
-//! The module `state::tables` lists all tables of the state, with the types of their keys and records. Each folder imports only
-//! from those before it: `table`, `record`, `state`, `cluster`, `blob`, `inode`, `session`, `tree`, `snapshot`, `commit`, `object`, `replica`, `reference`, `access`, `upkeep`, `log`.
+//! The module `state::tables` lists all tables of the state, with the types of their keys and
+//! records.
 //!
-//! Commands and records consist of their own types and those of the [`model`](crate::model). They contain no message of the protocol.
+//! Each folder imports only from those before it: `table`, `record`, `state`, `cluster`, `blob`,
+//! `inode`, `session`, `tree`, `snapshot`, `commit`, `object`, `replica`, `reference`, `access`,
+//! `upkeep`, `log`.
 //!
-//! **Rights.** `apply` checks the caller of each entry. Client queries are methods of [`Access`], which check the caller too.
+//! Commands and records consist of their own types and those of the [`model`](crate::model). They
+//! contain no message of the protocol.
 //!
-//! **Replicas and stores.** A *store* is a storage node's data directory. A node's record has a *generation*, which increases when the node registers with another store. Each recorded replica carries its store's generation, and counts only while the node still has that generation. So when a node registers with an empty store, all its replicas stop counting at once, and a late report cannot restore them.
+//! **Rights.** `apply` checks the caller of each entry. Client queries are methods of [`Access`],
+//! which check the caller too.
 //!
-//! **No scans.** An entry looks up single keys. Until the key-value store has compacted them, a scan passes over all keys
-//! that were deleted in its range, so the cost of an entry would depend on earlier ones. Therefore directories count
-//! their entries, and the first key of each queue is remembered. Exceptions are short ranges: the extents that a commit
-//! changes, the links of one file, the users of one blob, the files of one session, the removals of one name, the versions
-//! of one object, the parts of one multipart upload, the invitations, the keys of one host, and the keys awaiting admission.
+//! **Replicas and stores.** A *store* is a storage node's data directory. A node's record has a
+//! *generation*, which increases when the node registers with another store. Each recorded replica
+//! carries its store's generation, and counts only while the node still has that generation. So
+//! when a node registers with an empty store, all its replicas stop counting at once, and a late
+//! report cannot restore them.
+//!
+//! **No scans.** An entry looks up single keys. Until the key-value store has compacted them, a
+//! scan passes over all keys that were deleted in its range, so the cost of an entry would depend
+//! on earlier ones. Therefore directories count their entries, and the first key of each queue is
+//! remembered. Exceptions are short ranges: the extents that a commit changes, the links of one
+//! file, the users of one blob, the files of one session, the removals of one name, the versions of
+//! one object, the parts of one multipart upload, the invitations, the keys of one host, and the
+//! keys awaiting admission.
 //!
 //! Other modules judge the health of nodes ([`crate::liveness`]) and choose nodes for new chunks
 //! ([`crate::placement`]).
@@ -54,19 +67,28 @@ pub use blob::group_index::{scan_groups, unindexed_groups};
 pub use blob::proof::{check_reports, confirmed_copies, confirmed_receipts, unrecorded_chunks};
 pub use blob::report::RecordCopies;
 pub use cluster::access_key::{AddAccessKey, access_key, lacks_key_secret};
-pub use cluster::admission::{KeyVerdict, PresentedKey, RecordKeyUse, RecordRootKey, admission_waits, judge_key};
+pub use cluster::admission::{
+    KeyVerdict, PresentedKey, RecordKeyUse, RecordRootKey, admission_waits, judge_key,
+};
 pub use cluster::event::RecordEvents;
 pub use cluster::history::{ConfirmPosition, has_position};
 pub use cluster::host::{
-    Enrol, Enrolment, RecordHolder, host_description, host_names, host_of, nodes_of_host, nodes_without_host,
+    Enrol, Enrolment, RecordHolder, host_description, host_names, host_of, nodes_of_host,
+    nodes_without_host,
 };
 pub use cluster::invitation::{AddInvitation, invitations, valid_invitation};
-pub use cluster::issuer::{holders, is_replaced, issuer_certificate, issuers, renewable_holder, signing_issuer};
+pub use cluster::issuer::{
+    holders, is_replaced, issuer_certificate, issuers, renewable_holder, signing_issuer,
+};
 pub use cluster::membership::{Initialise, RegisterNode, excused_members};
-pub use cluster::query::{all_nodes, cluster, counters, needs_ticks, node, quorum, time, token_secret};
+pub use cluster::query::{
+    all_nodes, cluster, counters, needs_ticks, node, quorum, time, token_secret,
+};
 pub use cluster::request::{RecordRequest, was_executed};
 pub use cluster::returned_lists::{RecordListReport, check_lists_returned, is_replaced_signer};
-pub use cluster::revocation::{CheckedRevokeKey, RecordRevocations, is_revoked, revocations, revocations_up_to};
+pub use cluster::revocation::{
+    CheckedRevokeKey, RecordRevocations, is_revoked, revocations, revocations_up_to,
+};
 pub use cluster::storage_nodes::StorageNodes;
 pub use cluster::upgrade::{check_build, format_level};
 pub use commit::checked::{CheckedCommit, CheckedUpload};
@@ -88,7 +110,9 @@ pub use replica::surplus::{OtherCopies, UncountCopies, UncountSpreadCopies};
 pub use session::expired::abandoned_sessions;
 pub use session::lifetime::all_sessions;
 pub use snapshot::schedule::{RunSchedule, due_schedules, late_schedules};
-pub use table::{Changes, DamagedRecord, MetadataError, Pairs, StateError, StateOverlay, StateReader};
+pub use table::{
+    Changes, DamagedRecord, MetadataError, Pairs, StateError, StateOverlay, StateReader,
+};
 pub use tree::usage::{WriteLimits, root_quota, wasteful_files};
 pub use upkeep::lifecycle::{ExpireObjects, LifecyclePass};
 pub use upkeep::reclaim::{ReclaimSpace, can_reclaim, expired_uploads};

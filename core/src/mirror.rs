@@ -24,12 +24,15 @@ impl ChangedNames {
             }
         }
 
-        // A removed name has its path from the earlier snapshot, and its directory may have moved since.
+        // A removed name has its path from the earlier snapshot, and its directory may have moved
+        // since.
         let mut names = ChangedNames::default();
         for Difference { name, kind, .. } in differences {
             match kind {
                 DifferenceKind::Added | DifferenceKind::Modified => names.insert(name),
-                DifferenceKind::Removed => names.insert(&path_after_moves(name, &moved_directories)),
+                DifferenceKind::Removed => {
+                    names.insert(&path_after_moves(name, &moved_directories))
+                }
                 DifferenceKind::Renamed(from) => {
                     names.insert(name);
                     names.insert(&path_after_moves(from, &moved_directories));
@@ -43,7 +46,8 @@ impl ChangedNames {
     /// Records each component of `path` under its parent directory.
     fn insert(&mut self, path: &[u8]) {
         let mut end = 0;
-        for component in path.split(|byte| *byte == b'/').filter(|component| !component.is_empty()) {
+        for component in path.split(|byte| *byte == b'/').filter(|component| !component.is_empty())
+        {
             self.0.entry(path[..end].into()).or_default().insert(component.into());
             end += component.len() + 1;
         }
@@ -73,7 +77,8 @@ fn path_after_moves(path: &[u8], moved_directories: &BTreeMap<&[u8], &[u8]>) -> 
 
 /// Returns the ranges of `span` in which two revisions of a file differ.
 ///
-/// A range differs if it maps to a different blob, or to a different part of the same blob. Both lists must be in file order and contain all extents in the span.
+/// A range differs if it maps to a different blob, or to a different part of the same blob. Both
+/// lists must be in file order and contain all extents in the span.
 #[must_use]
 pub fn changed_ranges(earlier: &[Extent], later: &[Extent], span: FileSpan) -> Vec<EditedRange> {
     // Maps a file offset to a blob and an offset in that blob, or to `None` in a hole.
@@ -83,9 +88,14 @@ pub fn changed_ranges(earlier: &[Extent], later: &[Extent], span: FileSpan) -> V
         Some((extent.blob, extent.from + (offset - extent.offset)))
     };
 
-    // Cut the span at every extent boundary. It is then enough to compare the first byte of each part.
-    let ends = earlier.iter().chain(later).flat_map(|extent| [extent.offset, extent.offset + extent.length]);
-    let ends: BTreeSet<_> = ends.chain([span.end()]).filter(|end| span.offset < *end && *end <= span.end()).collect();
+    // Cut the span at every extent boundary. It is then enough to compare the first byte of each
+    // part.
+    let ends = earlier
+        .iter()
+        .chain(later)
+        .flat_map(|extent| [extent.offset, extent.offset + extent.length]);
+    let ends: BTreeSet<_> =
+        ends.chain([span.end()]).filter(|end| span.offset < *end && *end <= span.end()).collect();
 
     let mut ranges = Vec::<EditedRange>::new();
     let mut start = span.offset;
@@ -94,7 +104,8 @@ pub fn changed_ranges(earlier: &[Extent], later: &[Extent], span: FileSpan) -> V
         let after = origin(later, start);
         if before != after {
             let part = FileSpan::from(start..end);
-            let range = if after.is_some() { EditedRange::uploaded(part) } else { EditedRange::hole(part) };
+            let range =
+                if after.is_some() { EditedRange::uploaded(part) } else { EditedRange::hole(part) };
             match ranges.last_mut() {
                 Some(last) if last.span.end() == start && last.source == range.source => {
                     last.span.length += part.length
@@ -140,7 +151,8 @@ mod tests {
 
     #[test]
     fn a_removed_name_is_looked_for_where_its_directory_is_now() {
-        let difference = |name: &str, kind| Difference { name: name.into(), kind, inode: InodeId(2) };
+        let difference =
+            |name: &str, kind| Difference { name: name.into(), kind, inode: InodeId(2) };
         let renamed = |from: &str, to| difference(to, DifferenceKind::Renamed(from.into()));
         let names = ChangedNames::new(&[
             renamed("a/", "b/"),
@@ -151,8 +163,13 @@ mod tests {
             difference("", DifferenceKind::Modified),
         ]);
 
-        let within = |path: &str| Vec::from_iter(names.within(&path.into()).map(ToString::to_string)).join(" ");
-        assert_eq!(["", "a/", "b/", "c/", "c/out/deep/"].map(within), ["a b c", "gone", "in", "out", "gone"]);
+        let within = |path: &str| {
+            Vec::from_iter(names.within(&path.into()).map(ToString::to_string)).join(" ")
+        };
+        assert_eq!(
+            ["", "a/", "b/", "c/", "c/out/deep/"].map(within),
+            ["a b c", "gone", "in", "out", "gone"]
+        );
     }
 
     /// A model of a file: each byte's blob and the shift of its offset, or `None` in a hole.
@@ -181,7 +198,8 @@ mod tests {
     }
 
     fn bytes() -> impl Strategy<Value = Bytes> {
-        let runs = prop::collection::vec((prop::option::of((0..2_u64, 0..2_u64)), 1..5_usize), 0..9);
+        let runs =
+            prop::collection::vec((prop::option::of((0..2_u64, 0..2_u64)), 1..5_usize), 0..9);
         runs.prop_map(|runs| runs.into_iter().flat_map(|(byte, count)| vec![byte; count]).collect())
     }
 

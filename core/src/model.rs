@@ -1,9 +1,12 @@
 //! The values that describe a change of the metadata and its result.
 //!
-//! **These types are a storage format.** They appear in the Raft log, in state records and in saved request results. Changing their fields or variants needs a new stored version, and the old form must stay readable.
+//! **These types are a storage format.** They appear in the Raft log, in state records and in saved
+//! request results. Changing their fields or variants needs a new stored version, and the old form
+//! must stay readable.
 //!
-//! Messages carry these values, and [`wire`](crate::wire) exports them next to the requests. The reverse never happens: nothing that
-//! is logged or stored contains a type of `wire`. If only the protocol has to change, add a type there, and convert it.
+//! Messages carry these values, and [`wire`](crate::wire) exports them next to the requests. The
+//! reverse never happens: nothing that is logged or stored contains a type of `wire`. If only the
+//! protocol has to change, add a type there, and convert it.
 
 pub(crate) mod access;
 pub(crate) mod access_key;

@@ -1,6 +1,7 @@
 //! File names: slash-separated paths without a leading slash, such as `photos/2026/cat.jpg`.
 //!
-//! As on a local disk, a component can contain any byte except `/` and NUL. Names are checked when they are created or decoded, so a [`FileName`] is always valid.
+//! As on a local disk, a component can contain any byte except `/` and NUL. Names are checked when
+//! they are created or decoded, so a [`FileName`] is always valid.
 
 mod bytes;
 
@@ -14,7 +15,8 @@ use std::str::FromStr;
 
 /// A valid file path: one or more non-empty components, separated by `/`.
 ///
-/// Like [`NameBytes`], it is displayed with escapes. So build other names from its bytes, never from the displayed text.
+/// Like [`NameBytes`], it is displayed with escapes. So build other names from its bytes, never
+/// from the displayed text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "NameBytes")]
 pub struct FileName(NameBytes);
@@ -43,7 +45,8 @@ pub enum InvalidName {
     /// The whole name is longer than [`NAME_BYTES_MAX`] bytes.
     #[error("a name must not be longer than {NAME_BYTES_MAX} bytes")]
     TooLong,
-    /// A component of the name (the part between two slashes) is longer than [`COMPONENT_BYTES_MAX`] bytes.
+    /// A component of the name (the part between two slashes) is longer than
+    /// [`COMPONENT_BYTES_MAX`] bytes.
     #[error("a component of a name must not be longer than {COMPONENT_BYTES_MAX} bytes")]
     ComponentTooLong,
 }
@@ -72,7 +75,9 @@ impl FileName {
             match component {
                 b"" => return Err(InvalidName::EmptyComponent),
                 b"." | b".." => return Err(InvalidName::DotComponent),
-                long if long.len() > COMPONENT_BYTES_MAX => return Err(InvalidName::ComponentTooLong),
+                long if long.len() > COMPONENT_BYTES_MAX => {
+                    return Err(InvalidName::ComponentTooLong);
+                }
                 _ => {}
             }
         }

@@ -1,8 +1,9 @@
 //! Chooses the storage nodes for a group of chunks.
 //!
-//! Replicas go to different failure domains ([`crate::location`]). Among nodes that are equally good for that,
-//! the choice is random, weighted by free space and by writes in progress, so that disks fill evenly and no node is
-//! overloaded. The metadata leader chooses the nodes. The state machine only checks that the choice is valid.
+//! Replicas go to different failure domains ([`crate::location`]). Among nodes that are equally
+//! good for that, the choice is random, weighted by free space and by writes in progress, so that
+//! disks fill evenly and no node is overloaded. The metadata leader chooses the nodes. The state
+//! machine only checks that the choice is valid.
 
 use crate::id::NodeId;
 use crate::location::{Domains, is_temporary_replica};
@@ -37,7 +38,8 @@ pub struct PlacementCandidate {
 impl PlacementCandidate {
     /// Returns the node's weight in the random choice: free MiB per write in progress.
     ///
-    /// The weight is never zero, so that a slow node still gets some work and its recovery can be noticed.
+    /// The weight is never zero, so that a slow node still gets some work and its recovery can be
+    /// noticed.
     fn weight(&self) -> u64 {
         let available_mib = self.available_bytes >> 20;
         let odds = available_mib / (u64::from(self.writes) + 1);
@@ -75,9 +77,14 @@ pub fn check(candidates: &[PlacementCandidate], quorum: WriteQuorum) -> Result<(
 
 /// Chooses storage nodes at random: at least a write quorum, up to the replication factor.
 ///
-/// Prefers nodes with recent heartbeats, and then nodes in unused failure domains. Nodes with more free space and fewer writes are more likely to be drawn. The same arguments, including `seed`, always give the same result. Each node may be a candidate only once.
+/// Prefers nodes with recent heartbeats, and then nodes in unused failure domains. Nodes with more
+/// free space and fewer writes are more likely to be drawn. The same arguments, including `seed`,
+/// always give the same result. Each node may be a candidate only once.
 ///
-/// `excluded` lists the nodes that failed for the requesting client. They are chosen only if the write quorum needs them, because fewer replicas are better than another failed write. The same holds for a second node on one host while another host is offline: repair decides about such temporary replicas.
+/// `excluded` lists the nodes that failed for the requesting client. They are chosen only if the
+/// write quorum needs them, because fewer replicas are better than another failed write. The same
+/// holds for a second node on one host while another host is offline: repair decides about such
+/// temporary replicas.
 ///
 /// # Errors
 /// Fails as [`check`] does.
@@ -96,22 +103,36 @@ pub fn choose(
         let shortage = quorum.shortage(&used_domains);
         let has_quorum = quorum.is_met(&used_domains);
 
-        // Until the quorum is met, accept only nodes that add a missing failure domain, if any is missing. A node in a new zone is also in a new rack and on a new host, so this needs no extra nodes.
+        // Until the quorum is met, accept only nodes that add a missing failure domain, if any is
+        // missing. A node in a new zone is also in a new rack and on a new host, so this needs no
+        // extra nodes.
         let is_eligible = |candidate: &&PlacementCandidate| match shortage {
             Some(shortage) => shortage.kind.is_new(candidate.domains, &used_domains),
             None if has_quorum => {
                 !excluded.contains(&candidate.node)
-                    && !is_temporary_replica(candidate.domains, &used_domains, replication.into(), hosts)
+                    && !is_temporary_replica(
+                        candidate.domains,
+                        &used_domains,
+                        replication.into(),
+                        hosts,
+                    )
             }
             None => true,
         };
 
         // Draw among the eligible nodes with the best (lowest) rank.
         let rank = |candidate: &PlacementCandidate| {
-            (excluded.contains(&candidate.node), !candidate.fresh, candidate.domains.overlap(&used_domains))
+            (
+                excluded.contains(&candidate.node),
+                !candidate.fresh,
+                candidate.domains.overlap(&used_domains),
+            )
         };
-        let mut pool: Vec<_> =
-            candidates.iter().filter(|candidate| !placement.contains(*candidate)).filter(is_eligible).collect();
+        let mut pool: Vec<_> = candidates
+            .iter()
+            .filter(|candidate| !placement.contains(*candidate))
+            .filter(is_eligible)
+            .collect();
         let best_rank = pool.iter().map(|candidate| rank(candidate)).min();
         pool.retain(|candidate| Some(rank(candidate)) == best_rank);
 
@@ -137,10 +158,15 @@ pub fn choose_one(candidates: &[PlacementCandidate], seed: u64) -> Option<NodeId
 
 /// Sorts `placement` so that its first node is the primary for a small chunk at `now`.
 ///
-/// Small chunks that are written at about the same time thus have the same primary wherever they can, and share packets and
-/// fsyncs. The primary changes every [`PRIMARY_TURN_MS`] (rendezvous hashing; Thaler and Ravishankar 1998). Nodes that are slow
-/// or have no recent heartbeat come last.
-pub fn share_primary(placement: &mut [NodeId], candidates: &[PlacementCandidate], now: ClusterTime) {
+/// Small chunks that are written at about the same time thus have the same primary wherever they
+/// can, and share packets and fsyncs. The primary changes every [`PRIMARY_TURN_MS`] (rendezvous
+/// hashing; Thaler and Ravishankar 1998). Nodes that are slow or have no recent heartbeat come
+/// last.
+pub fn share_primary(
+    placement: &mut [NodeId],
+    candidates: &[PlacementCandidate],
+    now: ClusterTime,
+) {
     let turn = SplitMix64(now.0 / PRIMARY_TURN_MS).next();
 
     placement.sort_by_cached_key(|node| {
@@ -156,7 +182,10 @@ fn domains(nodes: &[PlacementCandidate]) -> Vec<Domains> {
 }
 
 /// Draws a node from `pool`, with a probability proportional to its weight.
-fn draw<'c>(pool: &[&'c PlacementCandidate], random: &mut SplitMix64) -> Option<&'c PlacementCandidate> {
+fn draw<'c>(
+    pool: &[&'c PlacementCandidate],
+    random: &mut SplitMix64,
+) -> Option<&'c PlacementCandidate> {
     let total: u128 = pool.iter().map(|candidate| u128::from(candidate.weight())).sum();
     let mut ticket = random.below(total.max(1));
 

@@ -1,6 +1,9 @@
 //! Log positions, which let a leader detect that its metadata was rolled back.
 //!
-//! A data directory that was restored from a machine snapshot looks like any other. Only other nodes know that the metadata had advanced further. So the leader sends its committed position to each storage node, which returns it with every heartbeat. Raft terms and log indexes are not enough: an old copy reaches the same numbers again, with different entries.
+//! A data directory that was restored from a machine snapshot looks like any other. Only other
+//! nodes know that the metadata had advanced further. So the leader sends its committed position to
+//! each storage node, which returns it with every heartbeat. Raft terms and log indexes are not
+//! enough: an old copy reaches the same numbers again, with different entries.
 
 use serde::{Deserialize, Serialize};
 

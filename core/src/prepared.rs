@@ -1,6 +1,7 @@
 //! Limits how many small files each user has prepared but not yet committed.
 //!
-//! The metadata does not record their chunks, so quotas cannot limit them. Only the leader tracks them, in memory. A new leader starts with an empty list.
+//! The metadata does not record their chunks, so quotas cannot limit them. Only the leader tracks
+//! them, in memory. A new leader starts with an empty list.
 
 use crate::id::BlobNumber;
 use crate::limit::{PREPARED_AHEAD_MAX, PREPARED_BLOBS_MAX, SMALL_FILE_MS};
@@ -22,7 +23,12 @@ impl PreparedBlobs {
     ///
     /// # Errors
     /// [`Refusal::TooManyUploads`] if the user has [`PREPARED_BLOBS_MAX`] already.
-    pub fn handle_prepared(&mut self, now: ClusterTime, user: &str, blob: BlobNumber) -> Result<(), Refusal> {
+    pub fn handle_prepared(
+        &mut self,
+        now: ClusterTime,
+        user: &str,
+        blob: BlobNumber,
+    ) -> Result<(), Refusal> {
         let deadline = now.plus(Duration::from_millis(SMALL_FILE_MS));
         if now >= self.next_sweep {
             self.users.retain(|_, blobs| blobs.values().any(|deadline| *deadline >= now));
@@ -69,17 +75,25 @@ mod tests {
         let mut numbers = 0..;
         // Prepares blobs until one is refused, and returns how many were accepted.
         let mut fitting = |prepared: &mut PreparedBlobs, now, user| {
-            let fits = |number: &u64| prepared.handle_prepared(ClusterTime(now), user, BlobNumber(*number)).is_ok();
+            let fits = |number: &u64| {
+                prepared.handle_prepared(ClusterTime(now), user, BlobNumber(*number)).is_ok()
+            };
             numbers.by_ref().take_while(fits).count()
         };
 
-        assert_eq!([fitting(&mut prepared, 0, "eve"), fitting(&mut prepared, 0, "bob")], [PREPARED_BLOBS_MAX; 2]);
+        assert_eq!(
+            [fitting(&mut prepared, 0, "eve"), fitting(&mut prepared, 0, "bob")],
+            [PREPARED_BLOBS_MAX; 2]
+        );
 
         prepared.handle_stored("eve", BlobNumber(7));
         assert_eq!(fitting(&mut prepared, SMALL_FILE_MS, "eve"), 1);
 
         assert_eq!(fitting(&mut prepared, 2 * SMALL_FILE_MS, "eve"), PREPARED_BLOBS_MAX - 1);
         assert_eq!(prepared.users.len(), 1);
-        assert_eq!([prepared.space_ahead("eve"), prepared.space_ahead("bob")], [0, PREPARED_AHEAD_MAX.into()]);
+        assert_eq!(
+            [prepared.space_ahead("eve"), prepared.space_ahead("bob")],
+            [0, PREPARED_AHEAD_MAX.into()]
+        );
     }
 }

@@ -1,12 +1,13 @@
 //! The write quorum: how many replicas must be durable, and in how many failure domains.
 //!
-//! A write needs W replicas, a majority. They must be on W hosts, or on all hosts if fewer are registered. If W is at least
-//! two, they must also be in two zones if three or more are registered, and likewise in two racks. With only two zones,
-//! writes continue while one is down. Dead nodes count as registered, so an outage never weakens the rule.
-//! W is one only while a cluster that was founded with one disk has never had a second one ([`Topology::OneDisk`]).
+//! A write needs W replicas, a majority. They must be on W hosts, or on all hosts if fewer are
+//! registered. If W is at least two, they must also be in two zones if three or more are
+//! registered, and likewise in two racks. With only two zones, writes continue while one is down.
+//! Dead nodes count as registered, so an outage never weakens the rule. W is one only while a
+//! cluster that was founded with one disk has never had a second one ([`Topology::OneDisk`]).
 //!
-//! Placement, the primary, the client and the commit all use [`WriteQuorum`]. Code that removes a replica uses
-//! [`keeps_spread`].
+//! Placement, the primary, the client and the commit all use [`WriteQuorum`]. Code that removes a
+//! replica uses [`keeps_spread`].
 
 use crate::location::{DomainKind, Domains};
 use crate::settings::{ClusterSettings, write_quorum};
@@ -99,7 +100,9 @@ impl WriteQuorum {
     /// Returns the quorum for a replication factor in this topology.
     #[must_use]
     pub fn new(replication: u8, topology: Topology, settings: &ClusterSettings) -> WriteQuorum {
-        let Topology::Domains([zones, racks, hosts]) = topology else { return WriteQuorum::anywhere(1) };
+        let Topology::Domains([zones, racks, hosts]) = topology else {
+            return WriteQuorum::anywhere(1);
+        };
 
         // Two zones or racks count as one, so that writes continue while one of them is down.
         let usable = |domains: usize| if domains >= SPANNED_FROM { domains } else { 1 };
@@ -122,13 +125,16 @@ impl WriteQuorum {
 
         // Require at most two zones, two racks, and one host per replica.
         let domains_max = [copies.min(2), copies.min(2), copies];
-        let domains = std::array::from_fn(|level| domains_max[level].min(saturating_u8(domains[level]).max(1)));
+        let domains = std::array::from_fn(|level| {
+            domains_max[level].min(saturating_u8(domains[level]).max(1))
+        });
         WriteQuorum { copies, domains }
     }
 
     /// Returns the quorum for writes to a placement with this many nodes.
     ///
-    /// Only a placement made under [`Topology::OneDisk`] has fewer than W nodes. Its chunks are written to that disk, and their commit waits until repair has made W replicas.
+    /// Only a placement made under [`Topology::OneDisk`] has fewer than W nodes. Its chunks are
+    /// written to that disk, and their commit waits until repair has made W replicas.
     #[must_use]
     pub fn for_placement(self, nodes: usize) -> WriteQuorum {
         if nodes < usize::from(self.copies) { WriteQuorum::anywhere(1) } else { self }
@@ -160,7 +166,9 @@ impl WriteQuorum {
 
 /// Returns true if a change of a chunk's replicas keeps them spread widely enough.
 ///
-/// The replicas `after` must span as many failure domains as the replicas `before`, or as many as the strictest write quorum needs. The result depends neither on the settings nor on the other nodes.
+/// The replicas `after` must span as many failure domains as the replicas `before`, or as many as
+/// the strictest write quorum needs. The result depends neither on the settings nor on the other
+/// nodes.
 #[must_use]
 pub fn keeps_spread(replication: u8, before: &[Domains], after: &[Domains]) -> bool {
     WriteQuorum::within(replication, Domains::count(before)).shortage(after).is_none()
@@ -208,8 +216,14 @@ mod tests {
         }
 
         let lowered = |write_domains_max| ClusterSettings { write_domains_max, ..defaults.clone() };
-        assert_eq!(WriteQuorum::new(5, Topology::Domains([3, 3, 6]), &lowered(2)).domains, [2, 2, 2]);
-        assert_eq!(WriteQuorum::new(5, Topology::Domains([3, 3, 6]), &lowered(1)), WriteQuorum::anywhere(3));
+        assert_eq!(
+            WriteQuorum::new(5, Topology::Domains([3, 3, 6]), &lowered(2)).domains,
+            [2, 2, 2]
+        );
+        assert_eq!(
+            WriteQuorum::new(5, Topology::Domains([3, 3, 6]), &lowered(1)),
+            WriteQuorum::anywhere(3)
+        );
     }
 
     #[test]
@@ -224,10 +238,15 @@ mod tests {
 
     #[test]
     fn the_last_copy_on_a_second_host_keeps_the_spread() {
-        let keeps =
-            |replication, before: &[u64], after: &[u64]| keeps_spread(replication, &on_hosts(before), &on_hosts(after));
+        let keeps = |replication, before: &[u64], after: &[u64]| {
+            keeps_spread(replication, &on_hosts(before), &on_hosts(after))
+        };
 
         assert!(!keeps(3, &[1, 1, 1, 2], &[1, 1, 1]) && !keeps(2, &[1, 1, 2], &[1, 1]));
-        assert!(keeps(3, &[1, 1, 2, 3], &[1, 1, 2]) && keeps(3, &[1, 1, 1, 1], &[1, 1, 1]) && keeps(1, &[1, 2], &[1]));
+        assert!(
+            keeps(3, &[1, 1, 2, 3], &[1, 1, 2])
+                && keeps(3, &[1, 1, 1, 1], &[1, 1, 1])
+                && keeps(1, &[1, 2], &[1])
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! Byte ranges of files.
 //!
-//! Users write a range as in HTTP (RFC 9110, section 14.1.2): `A-B` with both ends inclusive, `A-` to the end, or `-N`
-//! for the last N bytes. [`ByteRange::resolve`] converts the range to a [`FileSpan`] of a file of known size.
-//! [`FileSpan::parts`] splits the span by chunks, and [`ChunkSpan::blocks`] extends each part to whole checksum blocks.
+//! Users write a range as in HTTP (RFC 9110, section 14.1.2): `A-B` with both ends inclusive, `A-`
+//! to the end, or `-N` for the last N bytes. [`ByteRange::resolve`] converts the range to a
+//! [`FileSpan`] of a file of known size. [`FileSpan::parts`] splits the span by chunks, and
+//! [`ChunkSpan::blocks`] extends each part to whole checksum blocks.
 //!
 //! Not supported: several ranges in one request.
 
@@ -31,7 +32,10 @@ pub enum ByteRange {
 
 /// The error for a string that is not a byte range such as `0-1023`, `512-` or `-100`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a range of bytes; write FIRST-LAST (both inclusive, from 0), FIRST- or -COUNT, such as 0-1023")]
+#[error(
+    "{0:?} is not a range of bytes; write FIRST-LAST (both inclusive, from 0), FIRST- or -COUNT, \
+     such as 0-1023"
+)]
 pub struct InvalidByteRange(String);
 
 /// The error for a range that selects no byte of the file.
@@ -155,15 +159,21 @@ impl FileSpan {
     pub fn parts(self, chunk_size: ChunkSize) -> impl Iterator<Item = ChunkSpan> {
         let chunk_bytes = u64::from(chunk_size.bytes());
         let first_index = self.offset / chunk_bytes;
-        let end_index = if self.length == 0 { first_index } else { self.end().div_ceil(chunk_bytes) };
+        let end_index =
+            if self.length == 0 { first_index } else { self.end().div_ceil(chunk_bytes) };
 
         (first_index..end_index).map(move |index| {
             let chunk_start = index * chunk_bytes;
             let offset = self.offset.saturating_sub(chunk_start);
             let length = (self.end() - chunk_start).min(chunk_bytes) - offset;
 
-            // The conversions cannot fail: both numbers are at most the chunk size, far below 4 GiB.
-            ChunkSpan { index, offset: u32::try_from(offset).unwrap_or(0), length: u32::try_from(length).unwrap_or(0) }
+            // The conversions cannot fail: both numbers are at most the chunk size, far below
+            // 4 GiB.
+            ChunkSpan {
+                index,
+                offset: u32::try_from(offset).unwrap_or(0),
+                length: u32::try_from(length).unwrap_or(0),
+            }
         })
     }
 }
@@ -171,7 +181,8 @@ impl FileSpan {
 impl ChunkSpan {
     /// Extends the span to whole blocks of 64 KiB.
     ///
-    /// Bytes can only be verified as whole blocks, because each block has its own checksum. `chunk_length` is the length of the chunk in bytes; the last block of a chunk may be short.
+    /// Bytes can only be verified as whole blocks, because each block has its own checksum.
+    /// `chunk_length` is the length of the chunk in bytes; the last block of a chunk may be short.
     #[must_use]
     pub fn blocks(self, chunk_length: u32) -> ChunkSpan {
         let offset = self.offset / BLOCK_BYTES * BLOCK_BYTES;
@@ -217,7 +228,10 @@ mod tests {
 
     #[test]
     fn invalid_ranges_are_refused() {
-        for text in ["", "-", "5", "5-4", "a-b", "+1-2", "1-+2", "1--2", "--1", "1-2-3", " 1-2", "1-2,4-5", "0x1-2"] {
+        for text in [
+            "", "-", "5", "5-4", "a-b", "+1-2", "1-+2", "1--2", "--1", "1-2-3", " 1-2", "1-2,4-5",
+            "0x1-2",
+        ] {
             assert!(text.parse::<ByteRange>().is_err(), "{text}");
         }
         assert!("0-18446744073709551616".parse::<ByteRange>().is_err());

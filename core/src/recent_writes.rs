@@ -1,6 +1,8 @@
 //! Tracks a storage node's newly written chunks until the leader says if files use them.
 //!
-//! A write token stays valid after its upload ends or moves to other storage nodes. Chunks written with such a token count against no quota, so the node must find them long before its next inventory.
+//! A write token stays valid after its upload ends or moves to other storage nodes. Chunks written
+//! with such a token count against no quota, so the node must find them long before its next
+//! inventory.
 
 use crate::limit::RECENT_WRITES_MAX;
 use crate::model::InventoryRecord;
@@ -69,14 +71,18 @@ mod tests {
 
     fn record(index: usize) -> InventoryRecord {
         let blob = BlobId { number: BlobNumber(1), random: 1 };
-        InventoryRecord { chunk: ChunkId { blob, index: ChunkIndex(index as u32) }, epoch: Epoch(1) }
+        InventoryRecord {
+            chunk: ChunkId { blob, index: ChunkIndex(index as u32) },
+            epoch: Epoch(1),
+        }
     }
 
     #[test]
     fn a_node_asks_less_and_less_often_until_a_chunk_is_decided() {
         let mut writes = RecentWrites::default();
         writes.handle_write(record(0));
-        let query_rounds: Vec<_> = (1..=200).filter(|_| !writes.next_round().due.is_empty()).collect();
+        let query_rounds: Vec<_> =
+            (1..=200).filter(|_| !writes.next_round().due.is_empty()).collect();
         assert_eq!(query_rounds, [1, 2, 4, 8, 16, 32, 64, 128, 192]);
 
         writes.handle_write(record(0));

@@ -1,9 +1,12 @@
 //! Refusals: all reasons why a node does not execute a request.
 //!
-//! A refusal shows the caller what to do: ask the leader that it names, retry later, request other storage nodes, or
-//! report the error to the user. The texts of internal errors are never sent to other nodes.
+//! A refusal shows the caller what to do: ask the leader that it names, retry later, request other
+//! storage nodes, or report the error to the user. The texts of internal errors are never sent to
+//! other nodes.
 //!
-//! Once released, variants can only be added at the end, because their order is the wire format. Each refusal is sent with its message and a retryable flag, so that an older build can handle a variant that it does not know.
+//! Once released, variants can only be added at the end, because their order is the wire format.
+//! Each refusal is sent with its message and a retryable flag, so that an older build can handle a
+//! variant that it does not know.
 
 use crate::encoding;
 use crate::format::{FormatLevel, UnsupportedLevel};
@@ -86,7 +89,8 @@ pub enum Refusal {
     TooFewDomains(DomainShortage),
     /// Too few storage nodes can take a durable write, and some of the others are full.
     #[error(
-        "the disks are full: {full} of {nodes} storage nodes have no room, and the others are too few for a durable write"
+        "the disks are full: {full} of {nodes} storage nodes have no room, and the others are too \
+         few for a durable write"
     )]
     DisksFull {
         /// Number of storage nodes whose disks are full.
@@ -105,7 +109,8 @@ pub enum Refusal {
     },
     /// A report of a durable chunk is invalid.
     ///
-    /// It names a node outside the chunk's placement, has too few replicas, or contradicts the checksum in an earlier report.
+    /// It names a node outside the chunk's placement, has too few replicas, or contradicts the
+    /// checksum in an earlier report.
     #[error("a chunk report does not match the placement of its group")]
     BadReport,
     /// The upload's durable chunks do not add up to the size given in the commit.
@@ -124,7 +129,9 @@ pub enum Refusal {
     /// An earlier attempt may have been executed, but its result is no longer kept.
     ///
     /// This attempt was not executed.
-    #[error("outcome unknown: an earlier try may have taken effect, so the request was not executed")]
+    #[error(
+        "outcome unknown: an earlier try may have taken effect, so the request was not executed"
+    )]
     OutcomeUnknown,
     /// The storage node does not have this chunk.
     #[error("the node does not have this chunk")]
@@ -162,7 +169,10 @@ pub enum Refusal {
     /// The upload cannot be committed, because its replicas span too few failure domains.
     ///
     /// The write quorum has become stricter since the chunks were written.
-    #[error("uploaded chunks are on too few hosts, racks or zones, because the cluster has changed; upload again")]
+    #[error(
+        "uploaded chunks are on too few hosts, racks or zones, because the cluster has changed; \
+         upload again"
+    )]
     CopiesConfined,
     /// The storage node's disk has no space for more chunks.
     #[error("the node's disk is full")]
@@ -217,13 +227,18 @@ pub enum Refusal {
         needed: u32,
     },
     /// The sender's metadata predates a recovery, so the sender must no longer be used.
-    #[error("the cluster's metadata was recovered, and the metadata from before is no longer valid")]
+    #[error(
+        "the cluster's metadata was recovered, and the metadata from before is no longer valid"
+    )]
     OldHistory,
     /// The receiver's metadata predates a recovery. Ask other nodes.
     #[error("this metadata node has metadata from before a recovery of the cluster")]
     Outdated,
     /// The metadata is an old copy: a storage node has seen committed changes that it lacks.
-    #[error("the metadata is an old copy that lacks committed changes; `dfs-cli meta recover` is needed")]
+    #[error(
+        "the metadata is an old copy that lacks committed changes; `dfs-cli meta recover` is \
+         needed"
+    )]
     RecoveryNeeded,
     /// The leader no longer has the rest of this backup of the metadata.
     #[error("the rest of this backup is no longer available; start a new one")]
@@ -233,7 +248,8 @@ pub enum Refusal {
     DirectoryNotEmpty,
     /// The commit involves too many extents. Merge or remove the extents in `span` first.
     ///
-    /// Either it adds extents to a range that is full, or it overwrites more than [`COMMIT_EXTENTS_MAX`](crate::limit::COMMIT_EXTENTS_MAX).
+    /// Either it adds extents to a range that is full, or it overwrites more than
+    /// [`COMMIT_EXTENTS_MAX`](crate::limit::COMMIT_EXTENTS_MAX).
     #[error("the file consists of too many parts")]
     TooManyExtents {
         /// Where the extents are.
@@ -260,7 +276,10 @@ pub enum Refusal {
     #[error("there is no such storage node")]
     UnknownNode,
     /// An operator removed this node. Its id is refused, whatever data its disk holds.
-    #[error("this node was removed from the cluster; `dfs-cli nodes activate` takes a storage node back")]
+    #[error(
+        "this node was removed from the cluster; `dfs-cli nodes activate` takes a storage node \
+         back"
+    )]
     NodeRemoved,
     /// Without this storage node, too few would remain for the default replication factor.
     #[error("{replication} copies need {replication} storage nodes, and only {left} would be left")]
@@ -283,8 +302,8 @@ pub enum Refusal {
     },
     /// The storage node previously registered with a different data directory.
     #[error(
-        "the node had another disk before; mount that one, or if it is lost, run \
-         `dfs-cli disks replace NODE --keep-data` (without the service: --join)"
+        "the node had another disk before; mount that one, or if it is lost, run `dfs-cli disks \
+         replace NODE --keep-data` (without the service: --join)"
     )]
     OtherStore,
     /// The directory in which the path of a request starts was removed, or never existed.
@@ -320,7 +339,9 @@ pub enum Refusal {
     /// Files were deleted or overwritten below a quota faster than their space is freed.
     ///
     /// Uploads can continue after [`PURGE_DELAY_MS`](crate::limit::PURGE_DELAY_MS).
-    #[error("deleted and overwritten files take too much space for the quota, and it is not freed yet")]
+    #[error(
+        "deleted and overwritten files take too much space for the quota, and it is not freed yet"
+    )]
     TrashFull,
     /// The user has placements for too many bytes that are not yet reported or committed.
     #[error("this user has too many unfinished uploads")]
@@ -344,7 +365,10 @@ pub enum Refusal {
         name: NameBytes,
     },
     /// The request would show the cluster's state, and the caller is not an observer.
-    #[error("access denied: {user} is not in the group `observers`, which may see the state of the cluster")]
+    #[error(
+        "access denied: {user} is not in the group `observers`, which may see the state of the \
+         cluster"
+    )]
     NotObserver {
         /// The name of the caller.
         user: String,
@@ -396,7 +420,10 @@ pub enum Refusal {
         unsupported: UnsupportedLevel,
     },
     /// The request belongs to a release whose upgrade is not finalized.
-    #[error("this needs format level {needed}, and the cluster has level {level}; see `dfs-cli upgrade status`")]
+    #[error(
+        "this needs format level {needed}, and the cluster has level {level}; see `dfs-cli \
+         upgrade status`"
+    )]
     LevelTooLow {
         /// The format level that the request needs.
         needed: FormatLevel,
@@ -427,7 +454,8 @@ pub enum Refusal {
     HomeShared(Box<SharedHome>),
     /// The recovered metadata does not know the sender's key.
     #[error(
-        "the cluster has not known this key since its recovery; an administrator can run `dfs-cli certs admit {key}`"
+        "the cluster has not known this key since its recovery; an administrator can run `dfs-cli \
+         certs admit {key}`"
     )]
     KeyNotAdmitted {
         /// The key.
@@ -447,7 +475,8 @@ pub enum Refusal {
     },
     /// The removal of a host would revoke the key of the administrator who asks for it.
     #[error(
-        "your own key was made on this host, and would end with it; use another administrator, which `dfs-cli certs admin` makes"
+        "your own key was made on this host, and would end with it; use another administrator, \
+         which `dfs-cli certs admin` makes"
     )]
     OwnKeyOnHost,
     /// The key to be admitted was revoked, or its user was removed.
@@ -508,12 +537,17 @@ impl Refusal {
     /// Returns `None` if the flag or the message is missing.
     #[must_use]
     pub fn from_peer(bytes: &[u8]) -> Option<Refusal> {
-        let ((is_retryable, text), refusal) = postcard::take_from_bytes::<(bool, &str)>(bytes).ok()?;
+        let ((is_retryable, text), refusal) =
+            postcard::take_from_bytes::<(bool, &str)>(bytes).ok()?;
 
         Some(match encoding::decode(refusal) {
             Ok(Refusal::Unknown { .. }) | Err(_) => {
                 // Fall back to the peer's message, and make it safe to print.
-                let text = text.chars().filter(|character| !character.is_control()).take(TEXT_CHARS_MAX).collect();
+                let text = text
+                    .chars()
+                    .filter(|character| !character.is_control())
+                    .take(TEXT_CHARS_MAX)
+                    .collect();
                 Refusal::Unknown { is_retryable, text }
             }
             Ok(known) => known,

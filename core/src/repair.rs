@@ -1,24 +1,34 @@
 //! Repair planning: decides which lost replicas to replace, where, and in which order.
 //!
-//! [`plan`] makes all decisions. Its input is the replicated state, the health of the nodes and the orders in progress
-//! ([`OrderLeases`]). It returns new orders, starting with the chunks that have the fewest live replicas, and a
-//! [`WaitReason`] for every chunk that has to wait. [`ScanSchedule`] selects the groups of chunks to check,
-//! [`RepairBacklog`] contains the groups that need repair, and [`OrderOutbox`] stores orders until the next heartbeat
-//! of the node that executes them.
+//! [`plan`] makes all decisions. Its input is the replicated state, the health of the nodes and the
+//! orders in progress ([`OrderLeases`]). It returns new orders, starting with the chunks that have
+//! the fewest live replicas, and a [`WaitReason`] for every chunk that has to wait.
+//! [`ScanSchedule`] selects the groups of chunks to check, [`RepairBacklog`] contains the groups
+//! that need repair, and [`OrderOutbox`] stores orders until the next heartbeat of the node that
+//! executes them.
 //!
-//! A replica is *live* if its node is not dead and still has the data directory (*store*) that holds it. Repair neither
-//! reads from nor writes to a suspect node, but its replicas stay live. So a silence of ten seconds moves no data. A new
-//! leader plans nothing until it has received heartbeats for `dead_after_ms`.
+//! A replica is *live* if its node is not dead and still has the data directory (*store*) that
+//! holds it. Repair neither reads from nor writes to a suspect node, but its replicas stay live. So
+//! a silence of ten seconds moves no data. A new leader plans nothing until it has received
+//! heartbeats for `dead_after_ms`.
 //!
-//! Replicas on a draining node are live, but are replaced too, after the lost ones. A replica on a dead node in maintenance is not replaced while its chunk has a write quorum of live replicas. A replica on a host that seems to be rebooting is not replaced while its chunk has live replicas on two hosts.
+//! Replicas on a draining node are live, but are replaced too, after the lost ones. A replica on a
+//! dead node in maintenance is not replaced while its chunk has a write quorum of live replicas. A
+//! replica on a host that seems to be rebooting is not replaced while its chunk has live replicas
+//! on two hosts.
 //!
-//! A chunk whose replicas are all on one host gets an extra replica on another host ([`ChunkFacts::is_confined`]).
+//! A chunk whose replicas are all on one host gets an extra replica on another host
+//! ([`ChunkFacts::is_confined`]).
 //!
-//! Repair only adds replicas. The [`Balancer`] moves replicas, and chooses surplus ones to delete. The log entry that records a new replica also removes the record of the lost one that it replaces (`meta::receipt`).
+//! Repair only adds replicas. The [`Balancer`] moves replicas, and chooses surplus ones to delete.
+//! The log entry that records a new replica also removes the record of the lost one that it
+//! replaces (`meta::receipt`).
 //!
-//! An erasure-coded group is planned stripe by stripe, and the [`Converter`] moves it from one coding stage to the next.
+//! An erasure-coded group is planned stripe by stripe, and the [`Converter`] moves it from one
+//! coding stage to the next.
 //!
-//! Planning uses no clock and no randomness. The node for a new replica is derived from the chunk id, so that a new leader tends to plan the same copy as the previous one.
+//! Planning uses no clock and no randomness. The node for a new replica is derived from the chunk
+//! id, so that a new leader tends to plan the same copy as the previous one.
 
 mod backlog;
 mod balancer;
@@ -138,8 +148,11 @@ impl GroupFacts {
 
     /// Returns true if a chunk has more replicas on in-service nodes than it needs.
     fn has_surplus(&self, chunk: &ChunkFacts, nodes: &KnownNodes) -> bool {
-        let relies_on_replicas = self.coding().is_none_or(|facts| facts.coding.stage == CodingStage::Leaving);
-        self.is_stored() && relies_on_replicas && chunk.in_service(nodes).count() > usize::from(self.replication)
+        let relies_on_replicas =
+            self.coding().is_none_or(|facts| facts.coding.stage == CodingStage::Leaving);
+        self.is_stored()
+            && relies_on_replicas
+            && chunk.in_service(nodes).count() > usize::from(self.replication)
     }
 
     /// Returns a copy of the group with `chunks` replaced. `parity` keeps all its shards.
@@ -154,7 +167,8 @@ impl GroupFacts {
 pub enum FileStatus {
     /// The file is being uploaded.
     ///
-    /// Lost replicas are replaced at once. Replicas that were never written are made once the upload has been idle for [`UPLOAD_QUIET_MS`](crate::limit::UPLOAD_QUIET_MS).
+    /// Lost replicas are replaced at once. Replicas that were never written are made once the
+    /// upload has been idle for [`UPLOAD_QUIET_MS`](crate::limit::UPLOAD_QUIET_MS).
     Upload {
         /// When the upload last made progress, in cluster time.
         progress: ClusterTime,
@@ -165,7 +179,8 @@ pub enum FileStatus {
     Visible,
     /// Only the trash, displaced extents or abandoned references need the content.
     ///
-    /// It is repaired after visible content with equally few replicas, and is not reported as unavailable.
+    /// It is repaired after visible content with equally few replicas, and is not reported as
+    /// unavailable.
     Removed,
     /// The file can no longer be read, so it is not repaired.
     Gone,
@@ -223,14 +238,19 @@ impl CopyFacts {
     #[must_use]
     pub fn returns(&self, nodes: &KnownNodes) -> bool {
         let Some(node) = nodes.get(&self.node) else { return false };
-        self.counts && node.health == Health::Dead && matches!(node.mode, NodeMode::Maintenance { .. })
+        self.counts
+            && node.health == Health::Dead
+            && matches!(node.mode, NodeMode::Maintenance { .. })
     }
 
     /// Returns true if the replica's node is dead, but expected back after its host reboots.
     #[must_use]
     pub fn is_awaited(&self, nodes: &KnownNodes) -> bool {
         let Some(node) = nodes.get(&self.node) else { return false };
-        self.counts && node.is_awaited && node.health == Health::Dead && node.mode == NodeMode::Active
+        self.counts
+            && node.is_awaited
+            && node.health == Health::Dead
+            && node.mode == NodeMode::Active
     }
 
     /// Returns true if the replica's node is not dead and still has its data directory.
@@ -267,12 +287,19 @@ impl ChunkFacts {
     /// Returns true if moving a replica could spread the chunk better over failure domains.
     #[must_use]
     pub fn is_misplaced(&self, nodes: &KnownNodes) -> bool {
-        let candidates = nodes.iter().filter(|(node, facts)| facts.is_in_service() && !self.is_on(**node));
-        crate::location::can_improve(&self.domains(nodes), candidates.map(|(_, facts)| facts.domains))
+        let candidates =
+            nodes.iter().filter(|(node, facts)| facts.is_in_service() && !self.is_on(**node));
+        crate::location::can_improve(
+            &self.domains(nodes),
+            candidates.map(|(_, facts)| facts.domains),
+        )
     }
 
     /// Returns the valid replicas on in-service nodes, each with its node.
-    fn in_service<'c>(&'c self, nodes: &'c KnownNodes) -> impl Iterator<Item = (&'c CopyFacts, &'c NodeFacts)> {
+    fn in_service<'c>(
+        &'c self,
+        nodes: &'c KnownNodes,
+    ) -> impl Iterator<Item = (&'c CopyFacts, &'c NodeFacts)> {
         self.copies.iter().filter_map(|copy| {
             let node = nodes.get(&copy.node)?;
             if copy.counts && node.is_in_service() { Some((copy, node)) } else { None }
@@ -294,7 +321,9 @@ pub struct RepairSummary {
     pub listened: bool,
     /// Time since the leader last finished a scan for missing replicas.
     ///
-    /// The scan reads only the groups that are indexed as possibly missing replicas. Absent if no scan has finished yet, or if a node has died since and its chunks are not all checked. While `listened` is false, it is present only if all nodes are alive and no replica is missing.
+    /// The scan reads only the groups that are indexed as possibly missing replicas. Absent if no
+    /// scan has finished yet, or if a node has died since and its chunks are not all checked. While
+    /// `listened` is false, it is present only if all nodes are alive and no replica is missing.
     pub swept: Option<Duration>,
     /// True if the leader's list of groups to repair is full.
     ///

@@ -1,9 +1,9 @@
 //! Finds the chunks of an interrupted upload that the client need not send again.
 //!
-//! The metadata contains the chunks that were reported. A chunk can also be durable without a report. To find such
-//! chunks, the client asks the storage nodes that are assigned to the group. A chunk is durable if a write quorum
-//! ([`crate::quorum`]) has it with the same checksum. If two nodes have different data, the chunk must be sent
-//! again.
+//! The metadata contains the chunks that were reported. A chunk can also be durable without a
+//! report. To find such chunks, the client asks the storage nodes that are assigned to the group. A
+//! chunk is durable if a write quorum ([`crate::quorum`]) has it with the same checksum. If two
+//! nodes have different data, the chunk must be sent again.
 
 use crate::id::{ChunkIndex, NodeId};
 use crate::limit::CHUNKS_PER_GROUP;
@@ -35,15 +35,17 @@ pub fn chunks_of(group: &UploadGroup, chunk_size: ChunkSize, size: u64) -> Chunk
 /// Returns the recorded chunks of a group that have the right length for a file of `size` bytes.
 #[must_use]
 pub fn recorded(group: &UploadGroup, chunk_size: ChunkSize, size: u64) -> ChunkMask {
-    let fits = |index: ChunkIndex, length| chunk_size.chunk_length(size, u64::from(index.0)) == length;
+    let fits =
+        |index: ChunkIndex, length| chunk_size.chunk_length(size, u64::from(index.0)) == length;
     let chunks = group.chunks.iter().filter(|chunk| fits(chunk.index, chunk.length));
     chunks.fold(ChunkMask::EMPTY, |mask, chunk| mask.union(ChunkMask::of(chunk.index.slot())))
 }
 
 /// Finds the durable chunks of a group.
 ///
-/// A chunk is durable if the metadata records it, or if a write quorum has it with the same checksum. `node_chunks` lists the chunks
-/// that each storage node stored in the group's current epoch.
+/// A chunk is durable if the metadata records it, or if a write quorum has it with the same
+/// checksum. `node_chunks` lists the chunks that each storage node stored in the group's current
+/// epoch.
 #[must_use]
 pub fn group_progress(
     group: &UploadGroup,
@@ -51,13 +53,16 @@ pub fn group_progress(
     chunk_size: ChunkSize,
     size: u64,
 ) -> GroupProgress {
-    let mut progress = GroupProgress { there: recorded(group, chunk_size, size), reports: Vec::new() };
-    let is_in_placement = |node: NodeId| group.placement.nodes.iter().any(|address| address.node == node);
+    let mut progress =
+        GroupProgress { there: recorded(group, chunk_size, size), reports: Vec::new() };
+    let is_in_placement =
+        |node: NodeId| group.placement.nodes.iter().any(|address| address.node == node);
 
     for slot in chunks_of(group, chunk_size, size).without(progress.there).slots() {
         let index = group.placement.group.chunk(slot);
         let find = |list: &HeldChunkList| {
-            let (chunk, proof) = list.chunks.iter().zip(&list.proofs).find(|(chunk, _)| chunk.index == index)?;
+            let (chunk, proof) =
+                list.chunks.iter().zip(&list.proofs).find(|(chunk, _)| chunk.index == index)?;
             Some((*chunk, *proof))
         };
         let replicas: Vec<(NodeId, HeldChunk, CopyProof)> = node_chunks
@@ -71,7 +76,9 @@ pub fn group_progress(
         let has_right_length = first.length == chunk_size.chunk_length(size, u64::from(index.0));
         if all_agree
             && has_right_length
-            && group.placement.has_quorum(|node| replicas.iter().any(|(holder, ..)| *holder == node))
+            && group
+                .placement
+                .has_quorum(|node| replicas.iter().any(|(holder, ..)| *holder == node))
         {
             progress.there = progress.there.union(ChunkMask::of(slot));
             let (holders, proofs) = replicas.iter().map(|(node, _, proof)| (*node, *proof)).unzip();
@@ -98,9 +105,11 @@ mod tests {
         ChunkSize::try_from(CHUNK).unwrap()
     }
 
-    /// Returns a group on three nodes and two hosts. `recorded` has the index and length of each reported chunk.
+    /// Returns a group on three nodes and two hosts. `recorded` has the index and length of each
+    /// reported chunk.
     fn group(group: u32, recorded: &[(u32, u32)]) -> UploadGroup {
-        let address = |node| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], 7000).into() };
+        let address =
+            |node| NodeAddress { node: NodeId(node), address: ([127, 0, 0, 1], 7000).into() };
         let nodes = (1..=3).map(address).collect();
         let placement = GroupPlacement {
             blob: BlobId { number: BlobNumber(1), random: 2 },
@@ -149,10 +158,16 @@ mod tests {
         group.placement.write_quorum.domains = [1, 1, 2];
         let node_chunks = [(1, vec![0, 1]), (2, vec![0]), (3, vec![1])].map(|(node, chunks)| {
             let chunks: Vec<_> = chunks.into_iter().map(|index| held(index, CHUNK, 1)).collect();
-            (NodeId(node), HeldChunkList { proofs: vec![CopyProof::default(); chunks.len()], chunks })
+            (
+                NodeId(node),
+                HeldChunkList { proofs: vec![CopyProof::default(); chunks.len()], chunks },
+            )
         });
 
-        assert_eq!(group_progress(&group, &node_chunks, chunk_size(), 2 * u64::from(CHUNK)).there, ChunkMask::of(1));
+        assert_eq!(
+            group_progress(&group, &node_chunks, chunk_size(), 2 * u64::from(CHUNK)).there,
+            ChunkMask::of(1)
+        );
     }
 
     #[test]
@@ -160,20 +175,37 @@ mod tests {
         let size = 40 * u64::from(CHUNK);
         let group = group(1, &[(16, CHUNK)]);
         let node_chunks = [
-            (NodeId(1), vec![held(16, CHUNK, 9), held(17, CHUNK, 1), held(18, CHUNK, 1), held(19, CHUNK, 1)]),
-            (NodeId(2), vec![held(17, CHUNK, 1), held(19, CHUNK, 2), held(20, CHUNK, 1), held(21, 5, 1)]),
+            (
+                NodeId(1),
+                vec![
+                    held(16, CHUNK, 9),
+                    held(17, CHUNK, 1),
+                    held(18, CHUNK, 1),
+                    held(19, CHUNK, 1),
+                ],
+            ),
+            (
+                NodeId(2),
+                vec![held(17, CHUNK, 1), held(19, CHUNK, 2), held(20, CHUNK, 1), held(21, 5, 1)],
+            ),
             (NodeId(3), vec![held(17, CHUNK, 1), held(19, CHUNK, 1), held(21, 5, 1)]),
             // This node is not in the placement.
             (NodeId(4), vec![held(18, CHUNK, 1), held(20, CHUNK, 1)]),
         ]
-        .map(|(node, chunks)| (node, HeldChunkList { proofs: vec![CopyProof::default(); chunks.len()], chunks }));
+        .map(|(node, chunks)| {
+            (node, HeldChunkList { proofs: vec![CopyProof::default(); chunks.len()], chunks })
+        });
 
         let progress = group_progress(&group, &node_chunks, chunk_size(), size);
 
-        // Chunks 18 and 20 have one replica, chunk 19 has replicas with different data, chunk 21 is too short.
+        // Chunks 18 and 20 have one replica, chunk 19 has replicas with different data, chunk 21 is
+        // too short.
         assert_eq!(progress.there.slots().collect::<Vec<_>>(), [0, 1]);
         assert_eq!(progress.reports.len(), 1);
-        assert_eq!((progress.reports[0].index, progress.reports[0].length), (ChunkIndex(17), CHUNK));
+        assert_eq!(
+            (progress.reports[0].index, progress.reports[0].length),
+            (ChunkIndex(17), CHUNK)
+        );
         assert_eq!(progress.reports[0].holders, [NodeId(1), NodeId(2), NodeId(3)]);
     }
 }

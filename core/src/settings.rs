@@ -1,7 +1,8 @@
 //! Settings of the whole cluster. They are part of the replicated state.
 //!
-//! [`CLUSTER_SETTINGS`] lists all settings with units, bounds and descriptions, for the command line, the manual and
-//! the checks. [`ClusterSettings::check`] checks how the values relate. Times are in milliseconds.
+//! [`CLUSTER_SETTINGS`] lists all settings with units, bounds and descriptions, for the command
+//! line, the manual and the checks. [`ClusterSettings::check`] checks how the values relate. Times
+//! are in milliseconds.
 
 mod change;
 mod table;
@@ -15,8 +16,8 @@ use std::time::Duration;
 
 /// The settings of the whole cluster.
 ///
-/// They are stored and sent as a list of key numbers and values. An absent setting has its default, and an unknown one is ignored.
-/// So adding a setting does not change the format.
+/// They are stored and sent as a list of key numbers and values. An absent setting has its default,
+/// and an unknown one is ignored. So adding a setting does not change the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "Vec<(u16, u64)>", try_from = "Vec<(u16, u64)>")]
 pub struct ClusterSettings {
@@ -24,9 +25,11 @@ pub struct ClusterSettings {
     pub replication: u8,
     /// Interval between the heartbeats of a storage node, in milliseconds.
     pub heartbeat_interval_ms: u64,
-    /// Time without a heartbeat after which a storage node is suspect and gets no new work, in milliseconds.
+    /// Time without a heartbeat after which a storage node is suspect and gets no new work, in
+    /// milliseconds.
     pub suspect_after_ms: u64,
-    /// Time without a heartbeat after which a storage node is dead and repair replaces its replicas, in milliseconds.
+    /// Time without a heartbeat after which a storage node is dead and repair replaces its
+    /// replicas, in milliseconds.
     pub dead_after_ms: u64,
     /// Time without progress after which an upload expires, in milliseconds of cluster time.
     pub upload_expiry_ms: u64,
@@ -34,7 +37,8 @@ pub struct ClusterSettings {
     pub backup_interval_ms: u64,
     /// The lifetime of a write token, in milliseconds of cluster time.
     ///
-    /// Clients then ask the metadata leader for a new one. Read tokens last [`READ_TOKEN_MS`](crate::limit::READ_TOKEN_MS).
+    /// Clients then ask the metadata leader for a new one. Read tokens last
+    /// [`READ_TOKEN_MS`](crate::limit::READ_TOKEN_MS).
     pub token_lifetime_ms: u64,
     /// Time for which deleted and replaced files can be restored, in milliseconds of cluster time.
     pub delete_grace_ms: u64,
@@ -42,13 +46,16 @@ pub struct ClusterSettings {
     pub scrub_period_ms: u64,
     /// The percentage of time that a storage node spends on repair while clients use it.
     ///
-    /// The node pauses after each copy to stay within this share. Chunks with a single replica are copied without pauses.
+    /// The node pauses after each copy to stay within this share. Chunks with a single replica are
+    /// copied without pauses.
     pub repair_share: u64,
-    /// MiB per second that each disk sends or receives to balance nodes and failure domains; 0 moves nothing.
+    /// MiB per second that each disk sends or receives to balance nodes and failure domains; 0
+    /// moves nothing.
     pub rebalance_mib_per_s: u64,
     /// Two storage nodes count as balanced if fewer MiB than this would have to move.
     pub rebalance_min_mib: u64,
-    /// A storage node is drained after this many damaged chunks and read errors in a day; 0 disables this.
+    /// A storage node is drained after this many damaged chunks and read errors in a day; 0
+    /// disables this.
     pub drain_after_errors: u64,
     /// Caps the number of hosts, racks or zones that a write must reach before it is acknowledged.
     ///
@@ -60,15 +67,18 @@ pub struct ClusterSettings {
     ///
     /// See [`HostAbsences`](crate::host::HostAbsences).
     pub host_repair_delay_ms: u64,
-    /// For this long after a deletion, only administrators can purge the file. In milliseconds of cluster time.
+    /// For this long after a deletion, only administrators can purge the file. In milliseconds of
+    /// cluster time.
     pub purge_after_ms: u64,
     /// 1 if [erasure coding](crate::erasure) is on, and 0 if it is off.
     pub erasure: u64,
     /// The age at which a blob is erasure-coded, in milliseconds of cluster time.
     pub erasure_after_ms: u64,
-    /// 1 to erasure-code blobs even if clients that cannot read them were seen in the last week, otherwise 0.
+    /// 1 to erasure-code blobs even if clients that cannot read them were seen in the last week,
+    /// otherwise 0.
     pub erasure_despite_old_clients: u64,
-    /// A setting for tests only. It belongs to [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL).
+    /// A setting for tests only. It belongs to
+    /// [`FormatLevel::TRIAL`](crate::format::FormatLevel::TRIAL).
     pub trial_note_max: u64,
 }
 
@@ -104,9 +114,14 @@ impl InvalidSettings {
     #[must_use]
     pub fn fix(&self) -> String {
         match self {
-            InvalidSettings::OutOfBounds { key, .. } => format!("choose {key} from {}", key.setting().bounds()),
+            InvalidSettings::OutOfBounds { key, .. } => {
+                format!("choose {key} from {}", key.setting().bounds())
+            }
             InvalidSettings::TooShort { key, least, other, .. } => {
-                format!("set {key} to {} or more, or lower {other} with it", key.setting().shown(*least))
+                format!(
+                    "set {key} to {} or more, or lower {other} with it",
+                    key.setting().shown(*least)
+                )
             }
         }
     }
@@ -144,8 +159,8 @@ impl ClusterSettings {
     /// Checks the bounds of each setting, and whether the settings contradict each other.
     ///
     /// # Errors
-    /// Returns the first setting that is out of bounds. If all are within bounds, returns the first that contradicts
-    /// another.
+    /// Returns the first setting that is out of bounds. If all are within bounds, returns the first
+    /// that contradicts another.
     pub fn check(&self) -> Result<(), InvalidSettings> {
         for setting in table::ALL_SETTINGS {
             let value = self.get(setting.key);
@@ -154,15 +169,25 @@ impl ClusterSettings {
             }
         }
 
-        // One lost heartbeat must not make a node suspect, and a node must be suspect before it is dead.
+        // One lost heartbeat must not make a node suspect, and a node must be suspect before it is
+        // dead.
         let suspect_after_ms_min = self.heartbeat_interval_ms.saturating_mul(2);
         let dead_after_ms_min = self.suspect_after_ms.saturating_add(self.heartbeat_interval_ms);
-        self.check_minimum(SettingKey::SuspectAfterMs, suspect_after_ms_min, SettingKey::HeartbeatIntervalMs)?;
+        self.check_minimum(
+            SettingKey::SuspectAfterMs,
+            suspect_after_ms_min,
+            SettingKey::HeartbeatIntervalMs,
+        )?;
         self.check_minimum(SettingKey::DeadAfterMs, dead_after_ms_min, SettingKey::SuspectAfterMs)
     }
 
     /// Checks that the setting `key` has at least the value that the setting `other` requires.
-    fn check_minimum(&self, key: SettingKey, least: u64, other: SettingKey) -> Result<(), InvalidSettings> {
+    fn check_minimum(
+        &self,
+        key: SettingKey,
+        least: u64,
+        other: SettingKey,
+    ) -> Result<(), InvalidSettings> {
         let value = self.get(key);
         if value < least {
             let other_value = self.get(other);
@@ -187,8 +212,9 @@ impl ClusterSettings {
 
     /// Returns these settings, but with the time-outs of `old` where those are longer.
     ///
-    /// Use the result just after a change of settings, until every live node has received the new heartbeat interval.
-    /// This takes at most [`ClusterSettings::suspect_after`] of the old settings.
+    /// Use the result just after a change of settings, until every live node has received the new
+    /// heartbeat interval. This takes at most [`ClusterSettings::suspect_after`] of the old
+    /// settings.
     #[must_use]
     pub fn lenient(&self, old: &ClusterSettings) -> ClusterSettings {
         ClusterSettings {
@@ -210,7 +236,8 @@ impl ClusterSettings {
         Duration::from_millis(self.heartbeat_interval_ms)
     }
 
-    /// Returns the time without a heartbeat after which a storage node is suspect and gets no new work.
+    /// Returns the time without a heartbeat after which a storage node is suspect and gets no new
+    /// work.
     #[must_use]
     pub fn suspect_after(&self) -> Duration {
         Duration::from_millis(self.suspect_after_ms)
@@ -222,7 +249,8 @@ impl ClusterSettings {
         Duration::from_millis(self.token_lifetime_ms)
     }
 
-    /// Returns the time without a heartbeat after which a storage node is dead and repair replaces its replicas.
+    /// Returns the time without a heartbeat after which a storage node is dead and repair replaces
+    /// its replicas.
     #[must_use]
     pub fn dead_after(&self) -> Duration {
         Duration::from_millis(self.dead_after_ms)

@@ -1,12 +1,13 @@
 //! Detects storage nodes that take far longer than their peers for the same work.
 //!
-//! Clients compare the read times of storage nodes. Storage nodes compare the nodes to which they forward chunks, by
-//! the time to store a replica and by the network round trip. Nodes are only compared with each other, so a cluster that is
-//! slow as a whole has no slow nodes. A node may blame others for its own fault, so the leader believes a report only
-//! if several nodes agree. The leader then gives the slow node less work, but never treats it as dead.
+//! Clients compare the read times of storage nodes. Storage nodes compare the nodes to which they
+//! forward chunks, by the time to store a replica and by the network round trip. Nodes are only
+//! compared with each other, so a cluster that is slow as a whole has no slow nodes. A node may
+//! blame others for its own fault, so the leader believes a report only if several nodes agree. The
+//! leader then gives the slow node less work, but never treats it as dead.
 //!
-//! This finds nodes that are slow but send their heartbeats in time: *fail-slow* hardware (Gunawi et al., "Fail-Slow at
-//! Scale", FAST 2018). Times are durations since any fixed moment.
+//! This finds nodes that are slow but send their heartbeats in time: *fail-slow* hardware (Gunawi
+//! et al., "Fail-Slow at Scale", FAST 2018). Times are durations since any fixed moment.
 
 use crate::id::NodeId;
 use crate::limit::SLOW_PEERS_REPORTED_MAX;
@@ -18,7 +19,8 @@ use std::time::Duration;
 pub const REMEMBERED: Duration = Duration::from_secs(30);
 /// Minimum number of measured latencies before a node is compared with others.
 pub const SAMPLES_MIN: u32 = 4;
-/// A slow node's latency is more than this many times the usual one (the median or minimum of all nodes).
+/// A slow node's latency is more than this many times the usual one (the median or minimum of all
+/// nodes).
 const SLOW_FACTOR: u32 = 3;
 /// A slow node's latency also exceeds the usual one by more than this.
 const SLOW_DIFFERENCE: Duration = Duration::from_millis(50);
@@ -47,20 +49,26 @@ impl PeerLatencies {
     pub fn record(&mut self, peer: NodeId, latency: Duration, now: Duration) {
         self.0.retain(|_, entry| now < entry.last + REMEMBERED);
 
-        let entry = self.0.entry(peer).or_insert(Latency { average: latency, samples: 0, last: now });
+        let entry =
+            self.0.entry(peer).or_insert(Latency { average: latency, samples: 0, last: now });
         let average = (entry.average * (SMOOTHING - 1) + latency) / SMOOTHING;
         *entry = Latency { average, samples: entry.samples.saturating_add(1), last: now };
     }
 
-    /// Returns the average latency of each node that has at least [`SAMPLES_MIN`] recent measurements.
+    /// Returns the average latency of each node that has at least [`SAMPLES_MIN`] recent
+    /// measurements.
     #[must_use]
     pub fn recent(&self, now: Duration) -> BTreeMap<NodeId, Duration> {
-        let entries = self.0.iter().filter(|(_, entry)| entry.samples >= SAMPLES_MIN && now < entry.last + REMEMBERED);
+        let entries = self
+            .0
+            .iter()
+            .filter(|(_, entry)| entry.samples >= SAMPLES_MIN && now < entry.last + REMEMBERED);
         entries.map(|(peer, entry)| (*peer, entry.average)).collect()
     }
 }
 
-/// Returns true if `latency` is more than three times the usual latency, and more than 50 ms longer.
+/// Returns true if `latency` is more than three times the usual latency, and more than 50 ms
+/// longer.
 #[must_use]
 pub fn is_slow(latency: Duration, usual: Duration) -> bool {
     latency > usual * SLOW_FACTOR && latency > usual + SLOW_DIFFERENCE
@@ -69,7 +77,8 @@ pub fn is_slow(latency: Duration, usual: Duration) -> bool {
 /// Average latencies of one storage node, as measured by another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerTimes {
-    /// Time from sending a chunk's last byte until the peer confirms that it is durable, in milliseconds.
+    /// Time from sending a chunk's last byte until the peer confirms that it is durable, in
+    /// milliseconds.
     pub copy_ms: u32,
     /// Network round-trip time in milliseconds.
     pub round_trip_ms: u32,
@@ -89,7 +98,8 @@ pub struct SlowPeer {
     pub node: NodeId,
     /// The latencies of the slow node.
     pub times: PeerTimes,
-    /// The usual latencies for comparison: the medians of all nodes that the reporting node has measured.
+    /// The usual latencies for comparison: the medians of all nodes that the reporting node has
+    /// measured.
     pub usual: PeerTimes,
 }
 
@@ -109,7 +119,8 @@ impl ReplicaLatencies {
         self.round_trips.record(replica, round_trip, now);
     }
 
-    /// Returns the storage nodes that are much slower than the others, at most [`SLOW_PEERS_REPORTED_MAX`].
+    /// Returns the storage nodes that are much slower than the others, at most
+    /// [`SLOW_PEERS_REPORTED_MAX`].
     #[must_use]
     pub fn slow(&self, now: Duration) -> Vec<SlowPeer> {
         let copies = self.copies.recent(now);
@@ -122,8 +133,14 @@ impl ReplicaLatencies {
         copies
             .iter()
             .zip(round_trips.values())
-            .filter(|((_, copy), trip)| is_slow(**copy, usual_copy) || is_slow(**trip, usual_round_trip))
-            .map(|((node, copy), trip)| SlowPeer { node: *node, times: PeerTimes::new(*copy, *trip), usual })
+            .filter(|((_, copy), trip)| {
+                is_slow(**copy, usual_copy) || is_slow(**trip, usual_round_trip)
+            })
+            .map(|((node, copy), trip)| SlowPeer {
+                node: *node,
+                times: PeerTimes::new(*copy, *trip),
+                usual,
+            })
             .take(SLOW_PEERS_REPORTED_MAX)
             .collect()
     }
@@ -141,7 +158,8 @@ fn lower_median(latencies: &BTreeMap<NodeId, Duration>) -> Duration {
 pub struct PeerReports {
     /// The time of each node's latest report.
     reported: BTreeMap<NodeId, Duration>,
-    /// The reports that name a slow node. Empty reports are left out, because each placement scans this map for every node.
+    /// The reports that name a slow node. Empty reports are left out, because each placement scans
+    /// this map for every node.
     reports: BTreeMap<NodeId, PeerReport>,
 }
 
@@ -189,7 +207,8 @@ impl PeerReports {
             return false;
         }
 
-        let active_peers = self.reported.iter().filter(|(peer, time)| **peer != node && now < **time + REMEMBERED);
+        let active_peers =
+            self.reported.iter().filter(|(peer, time)| **peer != node && now < **time + REMEMBERED);
         reporters >= active_peers.count().div_ceil(REPORTERS_SHARE)
     }
 }
@@ -225,7 +244,10 @@ mod tests {
         assert_eq!(slow(&[(1, 10, 1), (2, 300, 1)]), [2]);
         assert_eq!(slow(&[(1, 10, 1), (2, 12, 90), (3, 9, 2)]), [2], "by its round trip");
         assert!(slow(&[(1, 10, 1), (2, 55, 1)]).is_empty(), "a small difference does not count");
-        assert!(slow(&[(1, 900, 1), (2, 1500, 1), (3, 1200, 1)]).is_empty(), "nor does what all peers share");
+        assert!(
+            slow(&[(1, 900, 1), (2, 1500, 1), (3, 1200, 1)]).is_empty(),
+            "nor does what all peers share"
+        );
         assert!(slow(&[(1, 900, 1)]).is_empty(), "there is nothing to compare one peer with");
 
         let reports = latencies(&[(1, 10, 1), (2, 300, 4)]).slow(START);

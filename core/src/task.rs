@@ -1,7 +1,8 @@
 //! The list of all background tasks and worker threads.
 //!
-//! A background task cannot be spawned without a name from this list. The names appear in the log, in `status` and in
-//! the metrics. The simulator walks the list, and makes each task panic. Tasks that serve one request have no name.
+//! A background task cannot be spawned without a name from this list. The names appear in the log,
+//! in `status` and in the metrics. The simulator walks the list, and makes each task panic. Tasks
+//! that serve one request have no name.
 
 use std::fmt;
 

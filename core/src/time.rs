@@ -11,8 +11,11 @@ pub fn whole_milliseconds(duration: Duration) -> u64 {
 
 /// The time of the cluster's replicated clock, in milliseconds.
 ///
-/// The leader advances the clock; without a leader, it stops. Cluster time is used for all expiry times that must survive a change of leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+/// The leader advances the clock; without a leader, it stops. Cluster time is used for all expiry
+/// times that must survive a change of leader.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct ClusterTime(pub u64);
 
 impl ClusterTime {
@@ -32,11 +35,16 @@ impl ClusterTime {
 /// Milliseconds since 1970-01-01T00:00:00Z by the clock of one machine.
 ///
 /// Used for certificates, for example, but never to order events.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct WallTime(pub u64);
 
-/// The modification time of a file: nanoseconds since 1970-01-01T00:00:00Z, from the year 1677 to 2262.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+/// The modification time of a file: nanoseconds since 1970-01-01T00:00:00Z, from the year 1677
+/// to 2262.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct FileTime(pub i64);
 
 impl From<WallTime> for FileTime {
@@ -47,7 +55,8 @@ impl From<WallTime> for FileTime {
 
 impl From<SystemTime> for FileTime {
     fn from(time: SystemTime) -> FileTime {
-        let nanoseconds = |duration: Duration| i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX);
+        let nanoseconds =
+            |duration: Duration| i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX);
         match time.duration_since(SystemTime::UNIX_EPOCH) {
             Ok(after) => FileTime(nanoseconds(after)),
             Err(before) => FileTime(-nanoseconds(before.duration())),
@@ -58,7 +67,11 @@ impl From<SystemTime> for FileTime {
 impl From<FileTime> for SystemTime {
     fn from(time: FileTime) -> SystemTime {
         let distance = Duration::from_nanos(time.0.unsigned_abs());
-        if time.0 < 0 { SystemTime::UNIX_EPOCH - distance } else { SystemTime::UNIX_EPOCH + distance }
+        if time.0 < 0 {
+            SystemTime::UNIX_EPOCH - distance
+        } else {
+            SystemTime::UNIX_EPOCH + distance
+        }
     }
 }
 
@@ -78,8 +91,13 @@ mod tests {
 
     #[test]
     fn file_times_keep_nanoseconds_and_times_before_1970() {
-        for nanoseconds in [0, 1, -1, 1_795_336_565_123_456_789, -157_766_400_000_000_001, i64::MAX, -i64::MAX] {
-            assert_eq!(FileTime::from(SystemTime::from(FileTime(nanoseconds))), FileTime(nanoseconds));
+        for nanoseconds in
+            [0, 1, -1, 1_795_336_565_123_456_789, -157_766_400_000_000_001, i64::MAX, -i64::MAX]
+        {
+            assert_eq!(
+                FileTime::from(SystemTime::from(FileTime(nanoseconds))),
+                FileTime(nanoseconds)
+            );
         }
         assert_eq!(FileTime::from(WallTime(5)), FileTime(5_000_000));
         assert_eq!(FileTime::from(WallTime(u64::MAX)), FileTime(i64::MAX));

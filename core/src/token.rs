@@ -1,10 +1,13 @@
-//! Tokens: permissions to read and write chunks, issued by the metadata leader and checked by storage nodes.
+//! Tokens: permissions to read and write chunks, issued by the metadata leader and checked by
+//! storage nodes.
 //!
-//! Storage nodes do not know which client may use which file. So each request for a chunk has a token, like the block
-//! access tokens of HDFS. Storage nodes also connect to an address only if a token covers it.
+//! Storage nodes do not know which client may use which file. So each request for a chunk has a
+//! token, like the block access tokens of HDFS. Storage nodes also connect to an address only if a
+//! token covers it.
 //!
-//! All metadata nodes have the same [`TokenSecret`]. The key of each storage node is derived from it, and a storage node
-//! gets only its own key. So an attacker who steals a storage node can issue tokens for that node only.
+//! All metadata nodes have the same [`TokenSecret`]. The key of each storage node is derived from
+//! it, and a storage node gets only its own key. So an attacker who steals a storage node can issue
+//! tokens for that node only.
 //!
 //! A token is valid at one storage node, and expires by cluster time.
 
@@ -33,7 +36,8 @@ pub struct TokenSecret(pub [u8; 32]);
 
 /// A key that signs and checks tokens.
 ///
-/// Each pair of storage node and data directory has its own key. The metadata leaders share another one.
+/// Each pair of storage node and data directory has its own key. The metadata leaders share another
+/// one.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreKey(pub [u8; 32]);
 
@@ -49,13 +53,15 @@ pub struct Token {
 /// Proves that a storage node has a durable replica of a chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyProof {
-    /// The length of the replica in bytes. The node signs it, because quotas must not rely on a client's claim.
+    /// The length of the replica in bytes. The node signs it, because quotas must not rely on a
+    /// client's claim.
     length: u32,
     /// The first half of an HMAC-SHA-256 with the key of the node.
     mac: [u8; MAC_BYTES],
 }
 
-/// The first signed byte of a [`CopyProof`]. No token starts with it, so neither can pass for the other.
+/// The first signed byte of a [`CopyProof`]. No token starts with it, so neither can pass for the
+/// other.
 const COPY_PROOF: u8 = u8::MAX;
 
 /// A committed log position, signed by a leader.
@@ -81,7 +87,8 @@ pub enum Permission<'a> {
         /// The blob that the client can read.
         blob: BlobId,
     },
-    /// A client can write the chunks of a group, and the assigned storage nodes can forward them to each other.
+    /// A client can write the chunks of a group, and the assigned storage nodes can forward them to
+    /// each other.
     Write {
         /// The name in the client's certificate.
         client: &'a str,
@@ -117,7 +124,8 @@ impl TokenSecret {
     /// A placeholder for places where the real secret must not appear.
     pub const HIDDEN: TokenSecret = TokenSecret([0; 32]);
 
-    /// Returns the key of a storage node. The node gets another key when it starts with another data directory.
+    /// Returns the key of a storage node. The node gets another key when it starts with another
+    /// data directory.
     #[must_use]
     pub fn key(&self, node: NodeId, store: StoreId) -> StoreKey {
         StoreKey(hmac(&self.0, &(node, store)).finalize().into_bytes().into())
@@ -128,7 +136,8 @@ impl TokenSecret {
     /// Storage nodes do not have this key.
     #[must_use]
     pub fn leader_key(&self) -> StoreKey {
-        // Derive the key from an empty message. No storage node's key uses that, so the keys cannot collide.
+        // Derive the key from an empty message. No storage node's key uses that, so the keys cannot
+        // collide.
         StoreKey(hmac(&self.0, &()).finalize().into_bytes().into())
     }
 }
@@ -143,12 +152,21 @@ impl StoreKey {
     /// Signs a proof that this key's node has a durable replica of `length` bytes.
     #[must_use]
     pub fn prove(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest, length: u32) -> CopyProof {
-        CopyProof { length, mac: first_half(hmac(&self.0, &(COPY_PROOF, chunk, epoch, checksum, length))) }
+        CopyProof {
+            length,
+            mac: first_half(hmac(&self.0, &(COPY_PROOF, chunk, epoch, checksum, length))),
+        }
     }
 
     /// Verifies a proof from this key's node. Returns the replica's length in bytes if it is valid.
     #[must_use]
-    pub fn proved_length(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest, proof: &CopyProof) -> Option<u32> {
+    pub fn proved_length(
+        &self,
+        chunk: ChunkId,
+        epoch: Epoch,
+        checksum: Digest,
+        proof: &CopyProof,
+    ) -> Option<u32> {
         let mac = hmac(&self.0, &(COPY_PROOF, chunk, epoch, checksum, proof.length));
         mac.verify_truncated_left(&proof.mac).ok()?;
         Some(proof.length)
@@ -171,8 +189,14 @@ impl StoreKey {
     /// Checks a token that the storage node with this key has received.
     ///
     /// # Errors
-    /// [`Refusal::TokenInvalid`] if the token does not grant `permission`, and [`Refusal::TokenExpired`] if it is too old.
-    pub fn check(&self, permission: &Permission<'_>, token: &Token, now: ClusterTime) -> Result<(), Refusal> {
+    /// [`Refusal::TokenInvalid`] if the token does not grant `permission`, and
+    /// [`Refusal::TokenExpired`] if it is too old.
+    pub fn check(
+        &self,
+        permission: &Permission<'_>,
+        token: &Token,
+        now: ClusterTime,
+    ) -> Result<(), Refusal> {
         let mac = hmac(&self.0, &(permission, token.expires));
         mac.verify_truncated_left(&token.mac).map_err(|_| Refusal::TokenInvalid)?;
         if now <= token.expires { Ok(()) } else { Err(Refusal::TokenExpired) }
@@ -239,7 +263,8 @@ mod tests {
 
     #[test]
     fn each_node_and_each_data_directory_has_its_own_key() {
-        let keys = [key(1, 1), key(2, 1), key(1, 2), TokenSecret([8; 32]).key(NodeId(1), StoreId(1))];
+        let keys =
+            [key(1, 1), key(2, 1), key(1, 2), TokenSecret([8; 32]).key(NodeId(1), StoreId(1))];
         for (index, key) in keys.iter().enumerate() {
             assert!(keys[..index].iter().all(|other| other != key));
         }
@@ -256,7 +281,10 @@ mod tests {
         assert_eq!(key(2, 1).proved_length(chunk, Epoch(1), checksum, &proof), None);
         assert_eq!(key(1, 1).proved_length(chunk, Epoch(2), checksum, &proof), None);
         assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), Digest::of(b"b"), &proof), None);
-        assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), checksum, &CopyProof { length: 1, ..proof }), None);
+        assert_eq!(
+            key(1, 1).proved_length(chunk, Epoch(1), checksum, &CopyProof { length: 1, ..proof }),
+            None
+        );
         assert_eq!(key(1, 1).proved_length(chunk, Epoch(1), checksum, &CopyProof::default()), None);
     }
 
@@ -268,9 +296,11 @@ mod tests {
         assert_eq!(leader.verify_position(&signed), Some(position));
 
         let forgery = SignedPosition { position: LogPosition { changes: 1, ..position }, ..signed };
-        for other in
-            [forgery, key(1, 1).sign_position(position), TokenSecret([8; 32]).leader_key().sign_position(position)]
-        {
+        for other in [
+            forgery,
+            key(1, 1).sign_position(position),
+            TokenSecret([8; 32]).leader_key().sign_position(position),
+        ] {
             assert_eq!(leader.verify_position(&other), None);
         }
     }

@@ -1,8 +1,9 @@
 //! Counters of client reads, client writes and repair traffic.
 //!
-//! Each storage node counts its own [`Traffic`] since its process started, and sends it with every heartbeat. The leader
-//! adds up the growth of these counters in a [`TrafficTracker`], so its sum never falls when a node restarts or dies. A
-//! poller gets rates from two of its [`TrafficSample`]s.
+//! Each storage node counts its own [`Traffic`] since its process started, and sends it with every
+//! heartbeat. The leader adds up the growth of these counters in a [`TrafficTracker`], so its sum
+//! never falls when a node restarts or dies. A poller gets rates from two of its
+//! [`TrafficSample`]s.
 //!
 //! This module reads no clock and keeps no history. Times are durations since any fixed moment.
 
@@ -27,7 +28,10 @@ impl TransferTotals {
     /// Counts one transfer.
     pub fn record(&mut self, bytes: u32, duration: Duration) {
         let time_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        *self = self.combine(TransferTotals { count: 1, bytes: bytes.into(), time_us }, u64::saturating_add);
+        *self = self.combine(
+            TransferTotals { count: 1, bytes: bytes.into(), time_us },
+            u64::saturating_add,
+        );
     }
 
     /// Applies `operation` to each pair of counters.
@@ -107,7 +111,8 @@ pub struct TrafficSample {
 impl TrafficSample {
     /// Returns the rates since an earlier sample, or `None` if the leader changed in between.
     ///
-    /// The totals grow in steps, one for each heartbeat. Rates are smooth if the samples are several heartbeats apart.
+    /// The totals grow in steps, one for each heartbeat. Rates are smooth if the samples are
+    /// several heartbeats apart.
     #[must_use]
     pub fn rates_since(&self, earlier: &TrafficSample) -> Option<TrafficRates> {
         let counters_were_reset = self.term != earlier.term || self.began != earlier.began;
@@ -116,7 +121,8 @@ impl TrafficSample {
         }
 
         let interval = self.elapsed - earlier.elapsed;
-        let Traffic { reads, writes, repairs } = self.totals.combine(earlier.totals, u64::saturating_sub);
+        let Traffic { reads, writes, repairs } =
+            self.totals.combine(earlier.totals, u64::saturating_sub);
         Some(TrafficRates {
             reads: reads.rate(interval),
             writes: writes.rate(interval),
@@ -144,10 +150,13 @@ impl TrafficTracker {
         TrafficTracker { started_at: now, sum, reported: BTreeMap::new() }
     }
 
-    /// Records the counters in a heartbeat or a registration. Messages can be repeated, and arrive out of order.
+    /// Records the counters in a heartbeat or a registration. Messages can be repeated, and arrive
+    /// out of order.
     pub fn record(&mut self, node: NodeId, incarnation: Incarnation, traffic: Traffic) {
-        // Use a node's first report only as a baseline, because it includes traffic from before this leader.
-        let (latest_incarnation, baseline) = self.reported.entry(node).or_insert((incarnation, traffic));
+        // Use a node's first report only as a baseline, because it includes traffic from before
+        // this leader.
+        let (latest_incarnation, baseline) =
+            self.reported.entry(node).or_insert((incarnation, traffic));
         if incarnation > *latest_incarnation {
             // The node restarted, so its counters began at zero again.
             *latest_incarnation = incarnation;
@@ -176,7 +185,10 @@ mod tests {
 
     /// Returns the counters after `count` reads of 1,000 bytes that took 2 ms each.
     fn reads(count: u64) -> Traffic {
-        Traffic { reads: TransferTotals { count, bytes: count * 1000, time_us: count * 2000 }, ..Traffic::default() }
+        Traffic {
+            reads: TransferTotals { count, bytes: count * 1000, time_us: count * 2000 },
+            ..Traffic::default()
+        }
     }
 
     /// Returns how many reads a leader counts from these `(node, incarnation, reads)` reports.
@@ -190,9 +202,21 @@ mod tests {
 
     #[test]
     fn each_transfer_under_this_leader_counts_once() {
-        assert_eq!(counted(&[(1, 1, 500), (2, 1, 70), (1, 1, 503), (2, 1, 74)]), 7, "traffic of earlier leaders");
-        assert_eq!(counted(&[(1, 1, 0), (1, 1, 9), (1, 1, 4), (1, 1, 9), (1, 1, 10)]), 10, "late heartbeats");
-        assert_eq!(counted(&[(1, 1, 0), (1, 1, 9), (1, 2, 2), (1, 1, 99), (1, 2, 3)]), 12, "a restart");
+        assert_eq!(
+            counted(&[(1, 1, 500), (2, 1, 70), (1, 1, 503), (2, 1, 74)]),
+            7,
+            "traffic of earlier leaders"
+        );
+        assert_eq!(
+            counted(&[(1, 1, 0), (1, 1, 9), (1, 1, 4), (1, 1, 9), (1, 1, 10)]),
+            10,
+            "late heartbeats"
+        );
+        assert_eq!(
+            counted(&[(1, 1, 0), (1, 1, 9), (1, 2, 2), (1, 1, 99), (1, 2, 3)]),
+            12,
+            "a restart"
+        );
     }
 
     #[test]
@@ -205,9 +229,16 @@ mod tests {
 
         let latency = Some(Duration::from_millis(2));
         let reads = TransferRate { bytes_per_second: 2000.0, transfers_per_second: 2.0, latency };
-        assert_eq!(later.rates_since(&earlier), Some(TrafficRates { reads, ..TrafficRates::default() }));
+        assert_eq!(
+            later.rates_since(&earlier),
+            Some(TrafficRates { reads, ..TrafficRates::default() })
+        );
 
-        for other in [TrafficSample { term: 2, ..later }, TrafficSample { began: ClusterTime(6), ..later }, earlier] {
+        for other in [
+            TrafficSample { term: 2, ..later },
+            TrafficSample { began: ClusterTime(6), ..later },
+            earlier,
+        ] {
             assert_eq!(other.rates_since(&earlier), None);
         }
         assert_eq!(earlier.rates_since(&later), None);

@@ -8,7 +8,9 @@ use std::str::FromStr;
 /// A number of bytes.
 ///
 /// Parsed from text such as `4096`, `64KiB` or `4 MiB`, and displayed with at most one decimal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct ByteCount(pub u64);
 
@@ -58,7 +60,9 @@ pub struct Milliseconds(pub u64);
 
 /// Error: the text is not a time span such as `30s`. Contains the text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a time; write a whole number with ms, s, min, h or d, such as 500ms, 30s or 2min")]
+#[error(
+    "{0:?} is not a time; write a whole number with ms, s, min, h or d, such as 500ms, 30s or 2min"
+)]
 pub struct InvalidTime(String);
 
 /// The name and length in milliseconds of each time unit, longest first.
@@ -67,7 +71,8 @@ const TIMES: [(&str, u64); 6] =
 
 impl fmt::Display for Milliseconds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let divides_evenly = |(_, size): &(&str, u64)| self.0 >= *size && self.0.is_multiple_of(*size);
+        let divides_evenly =
+            |(_, size): &(&str, u64)| self.0 >= *size && self.0.is_multiple_of(*size);
         // Days are not used, because users expect `24 h`.
         let (unit, size) = TIMES.into_iter().skip(1).find(divides_evenly).unwrap_or(("ms", 1));
         write!(f, "{} {unit}", self.0 / size)
@@ -82,7 +87,8 @@ impl FromStr for Milliseconds {
     }
 }
 
-/// The size of each chunk of a file except the last one: a multiple of 64 KiB, from 64 KiB to 64 MiB.
+/// The size of each chunk of a file except the last one: a multiple of 64 KiB, from 64 KiB to
+/// 64 MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "BlockCount", into = "BlockCount")]
 pub struct ChunkSize(u32);
@@ -143,7 +149,9 @@ impl TryFrom<u64> for ChunkSize {
     fn try_from(bytes: u64) -> Result<Self, InvalidChunkSize> {
         let valid_sizes = u64::from(CHUNK_BYTES_MIN)..=u64::from(CHUNK_BYTES_MAX);
         match u32::try_from(bytes) {
-            Ok(size) if valid_sizes.contains(&bytes) && size % BLOCK_BYTES == 0 => Ok(ChunkSize(size)),
+            Ok(size) if valid_sizes.contains(&bytes) && size % BLOCK_BYTES == 0 => {
+                Ok(ChunkSize(size))
+            }
             _ => Err(InvalidChunkSize(bytes)),
         }
     }
@@ -175,7 +183,9 @@ mod tests {
 
     #[test]
     fn sizes_are_parsed_as_users_write_them() {
-        for (text, bytes) in [("0", 0), ("4096", 4096), ("64KiB", 65536), ("4 MiB", 4 << 20), ("1TiB", 1 << 40)] {
+        for (text, bytes) in
+            [("0", 0), ("4096", 4096), ("64KiB", 65536), ("4 MiB", 4 << 20), ("1TiB", 1 << 40)]
+        {
             assert_eq!(text.parse(), Ok(ByteCount(bytes)), "{text}");
         }
 
@@ -201,7 +211,9 @@ mod tests {
     #[test]
     fn a_file_has_no_empty_last_chunk() {
         let size = ChunkSize::try_from(65536_u64).unwrap();
-        for (bytes, count, last) in [(0, 0, 0), (1, 1, 1), (65535, 1, 65535), (65536, 1, 65536), (65537, 2, 1)] {
+        for (bytes, count, last) in
+            [(0, 0, 0), (1, 1, 1), (65535, 1, 65535), (65536, 1, 65536), (65537, 2, 1)]
+        {
             assert_eq!(size.chunk_count(bytes), count);
             if count > 0 {
                 assert_eq!(size.chunk_length(bytes, count - 1), last);

@@ -1,10 +1,12 @@
 //! The messages between clients and nodes.
 //!
-//! A request is sent to a [`Service`] of a node and has a number within this service ([`request`] lists all requests).
-//! Messages are encoded with postcard. The order of fields and variants is the wire format, so variants can only be
-//! added at the end of released enums. A message that cannot be decoded completely is refused.
+//! A request is sent to a [`Service`] of a node and has a number within this service ([`request`]
+//! lists all requests). Messages are encoded with postcard. The order of fields and variants is the
+//! wire format, so variants can only be added at the end of released enums. A message that cannot
+//! be decoded completely is refused.
 //!
-//! No type of this module is logged or stored, so the protocol can change independently of the storage format. See [`model`](crate::model).
+//! No type of this module is logged or stored, so the protocol can change independently of the
+//! storage format. See [`model`](crate::model).
 //!
 //! Chunk data is not part of a message. It follows the message as raw bytes (see `dfs-transport`).
 
@@ -34,14 +36,21 @@ pub enum Service {
     Chunks = 4,
     /// Requests to store replicas of chunks, from one storage node to another.
     Replicas = 5,
-    /// Requests for information about a node. Every node serves them, to clients and to other nodes.
+    /// Requests for information about a node. Every node serves them, to clients and to other
+    /// nodes.
     Node = 6,
 }
 
 impl Service {
     /// All services, ordered by their number in messages.
-    pub const ALL: [Service; 6] =
-        [Service::Namespace, Service::Membership, Service::Raft, Service::Chunks, Service::Replicas, Service::Node];
+    pub const ALL: [Service; 6] = [
+        Service::Namespace,
+        Service::Membership,
+        Service::Raft,
+        Service::Chunks,
+        Service::Replicas,
+        Service::Node,
+    ];
 
     /// Returns the name of the service in logs and metrics.
     #[must_use]

@@ -33,9 +33,15 @@ macro_rules! calls {
 
 const CALLS: &[Call] = include!("fuzz/calls.rs");
 
-/// The fuzz targets for messages that are sent between a request and its reply, or instead of the reply.
-const OTHERS: [Target; 5] =
-    [message::<Refusal>, message::<WriteAnswer>, message::<WriteTrailer>, message::<ReadTrailer>, message::<Digest>];
+/// The fuzz targets for messages that are sent between a request and its reply, or instead of the
+/// reply.
+const OTHERS: [Target; 5] = [
+    message::<Refusal>,
+    message::<WriteAnswer>,
+    message::<WriteTrailer>,
+    message::<ReadTrailer>,
+    message::<Digest>,
+];
 
 /// Fuzzes the decoder of `T`, and returns true if the input was a valid message.
 fn message<T: Serialize + DeserializeOwned>(input: &mut Input<'_>) -> bool {
@@ -56,15 +62,21 @@ fn every_request_and_every_reply_is_fuzzed() {
         }
     }
 
-    let unreached_calls = CALLS.iter().filter(|call| !call.targets.into_iter().all(dfs_fuzz::accepts_any));
-    assert_eq!(unreached_calls.map(|call| call.name).collect::<Vec<_>>(), [""; 0], "no input is a valid message");
+    let unreached_calls =
+        CALLS.iter().filter(|call| !call.targets.into_iter().all(dfs_fuzz::accepts_any));
+    assert_eq!(
+        unreached_calls.map(|call| call.name).collect::<Vec<_>>(),
+        [""; 0],
+        "no input is a valid message"
+    );
     assert!(OTHERS.into_iter().all(dfs_fuzz::accepts_any));
 }
 
 #[test]
 fn messages_survive_fuzzing() {
     dfs_fuzz::run!(|input| {
-        let targets: Vec<Target> = CALLS.iter().flat_map(|call| call.targets).chain(OTHERS).collect();
+        let targets: Vec<Target> =
+            CALLS.iter().flat_map(|call| call.targets).chain(OTHERS).collect();
         targets[input.below(targets.len())](input)
     });
 }

@@ -1,6 +1,9 @@
 //! The mounts of a volume on a node.
 //!
-//! A volume is mounted once on its *staging* directory, and bind-mounted from there onto each pod's *target* directory. All these mounts have the same source name in the kernel's mount table, so the driver needs no other record of the targets. A mount is *dead* if its FUSE process has exited.
+//! A volume is mounted once on its *staging* directory, and bind-mounted from there onto each pod's
+//! *target* directory. All these mounts have the same source name in the kernel's mount table, so
+//! the driver needs no other record of the targets. A mount is *dead* if its FUSE process has
+//! exited.
 //!
 //! These functions block while a mount process is suspended or still starting.
 
@@ -27,7 +30,8 @@ const FORWARDED_OPTIONS: [&str; 5] = ["noexec", "local_excl", "inode_cache", "ti
 /// The errors of a bind mount whose `subPath` was removed or replaced.
 const SUB_PATH_GONE: [io::ErrorKind; 2] = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory];
 /// The mount options that make no difference.
-const IGNORED_OPTIONS: [&str; 7] = ["defaults", "rw", "noatime", "nodiratime", "relatime", "nodev", "nosuid"];
+const IGNORED_OPTIONS: [&str; 7] =
+    ["defaults", "rw", "noatime", "nodiratime", "relatime", "nodev", "nosuid"];
 
 /// How a volume is to be mounted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,13 +53,17 @@ impl MountOptions {
             Some(VolumeCapability { block: Some(()), .. }) => {
                 return Err(invalid("block volumes are not supported; use volumeMode: Filesystem"));
             }
-            Some(VolumeCapability { mount: Some(mount), access_mode: Some(mode), .. }) => (mount, mode.value),
+            Some(VolumeCapability { mount: Some(mount), access_mode: Some(mode), .. }) => {
+                (mount, mode.value)
+            }
             _ => return Err(invalid("the capability of the volume is missing")),
         };
 
         let group = match mount.volume_mount_group.as_str() {
             "" => None,
-            text => Some(text.parse().map_err(|_| invalid("the group of the volume is no number"))?),
+            text => {
+                Some(text.parse().map_err(|_| invalid("the group of the volume is no number"))?)
+            }
         };
         let is_read_only = READER_ONLY.contains(&mode);
         let is_exclusive = mode == SINGLE_NODE_SINGLE_WRITER;
@@ -99,9 +107,11 @@ pub(crate) struct Staging {
 
 impl Staging {
     pub(crate) fn new(volume_id: &str, path: &str) -> Result<Staging, Status> {
-        let source = format!("{}{}", source_prefix(required("id of the volume", volume_id)?), digest(path));
+        let source =
+            format!("{}{}", source_prefix(required("id of the volume", volume_id)?), digest(path));
 
-        // Resolve links, so that the path matches the mount table. Resolve only the parent, because a mount on the directory itself may hang.
+        // Resolve links, so that the path matches the mount table. Resolve only the parent, because
+        // a mount on the directory itself may hang.
         let path = absolute("staging path", path)?;
         let resolve_parent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
         Ok(Staging { path: resolve_parent().unwrap_or(path), source })
@@ -110,9 +120,8 @@ impl Staging {
     /// Returns the mount on `path`, if any. Fails if it belongs to another volume.
     pub(crate) fn mount_on(&self, path: &Path) -> Result<Option<MountPoint>, Status> {
         match MountPoint::find(path) {
-            Some(other) if other.source() != self.source => {
-                Err(Code::ALREADY_EXISTS.because(format_args!("another volume is mounted on {}", path.display())))
-            }
+            Some(other) if other.source() != self.source => Err(Code::ALREADY_EXISTS
+                .because(format_args!("another volume is mounted on {}", path.display()))),
             mount => Ok(mount),
         }
     }
@@ -124,20 +133,30 @@ impl Staging {
 
     /// Returns the volume's entries in the mount table, including its `subPath` mounts.
     pub(crate) fn mounts(&self, table: &[MountPoint]) -> Vec<MountPoint> {
-        let is_scratch =
-            |path: &Path| path.file_name().is_some_and(|name| name.as_bytes().starts_with(SCRATCH_PREFIX.as_bytes()));
-        let volume_mounts = || table.iter().filter(|mount| mount.source() == self.source && !is_scratch(mount.path()));
+        let is_scratch = |path: &Path| {
+            path.file_name()
+                .is_some_and(|name| name.as_bytes().starts_with(SCRATCH_PREFIX.as_bytes()))
+        };
+        let volume_mounts = || {
+            table.iter().filter(|mount| mount.source() == self.source && !is_scratch(mount.path()))
+        };
 
-        // Skip mounts that are nested in another one; they appear when a `subPath` is covered. Pods control those paths, so the driver must never use them.
-        let is_nested =
-            |path: &Path| volume_mounts().any(|outer| path != outer.path() && path.starts_with(outer.path()));
+        // Skip mounts that are nested in another one; they appear when a `subPath` is covered. Pods
+        // control those paths, so the driver must never use them.
+        let is_nested = |path: &Path| {
+            volume_mounts().any(|outer| path != outer.path() && path.starts_with(outer.path()))
+        };
         volume_mounts().filter(|mount| !is_nested(mount.path())).cloned().collect()
     }
 
     /// Binds the live mount on top of each of the volume's dead mounts.
     ///
-    /// Containers with `HostToContainer` propagation then see the live mount. If the dead mount were removed first, they would keep using it.
-    pub(crate) fn cover_dead_mounts(&self, covered_mounts: &mut CoveredMounts) -> Result<(), Status> {
+    /// Containers with `HostToContainer` propagation then see the live mount. If the dead mount
+    /// were removed first, they would keep using it.
+    pub(crate) fn cover_dead_mounts(
+        &self,
+        covered_mounts: &mut CoveredMounts,
+    ) -> Result<(), Status> {
         let mounts = self.mounts(&MountPoint::all());
         covered_mounts.retain(|entry| mounts.iter().any(|mount| mount.path() == entry.path));
 
@@ -163,13 +182,15 @@ impl Staging {
                     covered_mounts.insert(key);
                     return Ok(());
                 }
-                // The `subPath` is gone. The kubelet recreates it when it restarts the container, but only if the dead mount is detached.
+                // The `subPath` is gone. The kubelet recreates it when it restarts the container,
+                // but only if the dead mount is detached.
                 Err(cause) if is_sub_path && SUB_PATH_GONE.contains(&cause.kind()) => {}
                 Err(cause) => return Err(cannot_bind(mount.path(), &cause)),
             }
         }
 
-        // Detach all dead mounts of a `subPath` here. The kubelet removes only one per attempt, and backs off in between.
+        // Detach all dead mounts of a `subPath` here. The kubelet removes only one per attempt, and
+        // backs off in between.
         if is_sub_path {
             detach_while(mount.path(), is_dead)?;
             covered_mounts.retain(|entry| entry.path != mount.path());
@@ -179,12 +200,16 @@ impl Staging {
 
     /// Binds the whole volume on `target`.
     pub(crate) fn bind(&self, target: &Path, is_read_only: bool) -> Result<(), Status> {
-        self.try_bind(Path::new("/"), target, is_read_only).map_err(|cause| cannot_bind(target, &cause))
+        self.try_bind(Path::new("/"), target, is_read_only)
+            .map_err(|cause| cannot_bind(target, &cause))
     }
 
     /// Binds the directory `root` of the volume on `target`.
     ///
-    /// The mount is first prepared on a scratch directory, for two reasons. A read-only mount is then read-only in all mount namespaces from the start. And the mount is not a peer of the other targets, so later mounts on top of it do not propagate to them (mount_namespaces(7), "Shared subtrees").
+    /// The mount is first prepared on a scratch directory, for two reasons. A read-only mount is
+    /// then read-only in all mount namespaces from the start. And the mount is not a peer of the
+    /// other targets, so later mounts on top of it do not propagate to them (mount_namespaces(7),
+    /// "Shared subtrees").
     fn try_bind(&self, root: &Path, target: &Path, is_read_only: bool) -> io::Result<()> {
         let scratch = scratch_of(target);
         let bind_result = self.bind_through(&scratch, root, target, is_read_only);
@@ -194,11 +219,18 @@ impl Staging {
     }
 
     /// Prepares a private bind mount on `scratch`, and binds that on `target`.
-    fn bind_through(&self, scratch: &Path, root: &Path, target: &Path, is_read_only: bool) -> io::Result<()> {
+    fn bind_through(
+        &self,
+        scratch: &Path,
+        root: &Path,
+        target: &Path,
+        is_read_only: bool,
+    ) -> io::Result<()> {
         clear(scratch)?;
         let source_path = self.path.join(root.strip_prefix("/").unwrap_or(root));
 
-        // A file needs a file as its mount point. Check the type only for a `subPath`: reading the root's attributes needs the cluster.
+        // A file needs a file as its mount point. Check the type only for a `subPath`: reading the
+        // root's attributes needs the cluster.
         let is_sub_path = root.parent().is_some();
         let metadata = if is_sub_path { Some(source_path.symlink_metadata()?) } else { None };
         match metadata {
@@ -210,8 +242,11 @@ impl Staging {
         rustix::mount::mount_bind(source_path, scratch)?;
         rustix::mount::mount_change(scratch, MountPropagationFlags::PRIVATE)?;
 
-        // Check that the bind mount shows `root` of the live volume. Otherwise a pod could get the empty staging directory on the node's disk, or whatever a symbolic link leads to.
-        let shows_root = |mount: &MountPoint| mount.source() == self.source && mount.root() == root && !is_dead(mount);
+        // Check that the bind mount shows `root` of the live volume. Otherwise a pod could get the
+        // empty staging directory on the node's disk, or whatever a symbolic link leads to.
+        let shows_root = |mount: &MountPoint| {
+            mount.source() == self.source && mount.root() == root && !is_dead(mount)
+        };
         let Some(mount) = MountPoint::find(scratch).filter(shows_root) else {
             return Err(io::Error::other("the volume is not mounted"));
         };
@@ -268,7 +303,8 @@ fn detach_while(path: &Path, condition: impl Fn(&MountPoint) -> bool) -> Result<
 pub(crate) fn remove_target(target: &Path) -> Result<(), Status> {
     detach(target)?;
 
-    let outcome = clear(&scratch_of(target)).and_then(|()| ignore_absence(std::fs::remove_dir(target)));
+    let outcome =
+        clear(&scratch_of(target)).and_then(|()| ignore_absence(std::fs::remove_dir(target)));
     Ok(outcome.map_err(|cause| Failure::local_file("remove", target, &cause))?)
 }
 

@@ -5,9 +5,9 @@ mod creation;
 use crate::binding::MountOptions;
 use crate::grpc::{self, Call, Code, Status};
 use crate::message::{
-    Capabilities, CapacityRange, Confirmed, ControllerExpandVolume, ControllerGetCapabilities, CreateSnapshot,
-    CreateVolume, CreatedSnapshot, DeleteSnapshot, DeleteVolume, ExpandedVolume, Method, Snapshot, Timestamp,
-    ValidateVolumeCapabilities, Validation,
+    Capabilities, CapacityRange, Confirmed, ControllerExpandVolume, ControllerGetCapabilities,
+    CreateSnapshot, CreateVolume, CreatedSnapshot, DeleteSnapshot, DeleteVolume, ExpandedVolume,
+    Method, Snapshot, Timestamp, ValidateVolumeCapabilities, Validation,
 };
 use crate::running::RunningCalls;
 use crate::secret::Secret;
@@ -17,7 +17,9 @@ use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::{Client, ClientError, ErrorKind, FileName, FileTarget};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{LimitChange, QuotaChange, SnapshotAction, SnapshotInfo, SnapshotRefusal};
+use dfs_core::wire::metadata::{
+    LimitChange, QuotaChange, SnapshotAction, SnapshotInfo, SnapshotRefusal,
+};
 use dfs_supervision::supervisor::DynamicChildren;
 use std::path::Path;
 use std::sync::Arc;
@@ -48,7 +50,8 @@ impl Controller {
     /// The socket cannot be created, or the supervisor fails.
     pub async fn serve(socket: &Path, secret: Secret) -> Result<(), Failure> {
         let secret = Arc::new(secret);
-        let controller = Arc::new(Controller { secret: secret.clone(), running: RunningCalls::default() });
+        let controller =
+            Arc::new(Controller { secret: secret.clone(), running: RunningCalls::default() });
         let server = grpc::Server::bind(socket, move |call| controller.clone().handle(call))?;
 
         let tree = tree::controller(&secret, server);
@@ -65,25 +68,37 @@ impl Controller {
                     EXPAND_VOLUME,
                     SINGLE_NODE_MULTI_WRITER,
                 ];
-                call.run::<ControllerGetCapabilities>(async |_| Ok(Capabilities::of(&capabilities))).await
+                call.run::<ControllerGetCapabilities>(async |_| Ok(Capabilities::of(&capabilities)))
+                    .await
             }
-            CreateVolume::PATH => call.run(async |request: CreateVolume| self.create_volume(request).await).await,
-            DeleteVolume::PATH => call.run(async |request: DeleteVolume| self.delete_volume(request).await).await,
+            CreateVolume::PATH => {
+                call.run(async |request: CreateVolume| self.create_volume(request).await).await
+            }
+            DeleteVolume::PATH => {
+                call.run(async |request: DeleteVolume| self.delete_volume(request).await).await
+            }
             ValidateVolumeCapabilities::PATH => {
-                call.run(async |request: ValidateVolumeCapabilities| self.validate(request).await).await
+                call.run(async |request: ValidateVolumeCapabilities| self.validate(request).await)
+                    .await
             }
             ControllerExpandVolume::PATH => {
                 call.run(async |request: ControllerExpandVolume| self.expand(request).await).await
             }
-            CreateSnapshot::PATH => call.run(async |request: CreateSnapshot| self.create_snapshot(request).await).await,
-            DeleteSnapshot::PATH => call.run(async |request: DeleteSnapshot| self.delete_snapshot(request).await).await,
+            CreateSnapshot::PATH => {
+                call.run(async |request: CreateSnapshot| self.create_snapshot(request).await).await
+            }
+            DeleteSnapshot::PATH => {
+                call.run(async |request: DeleteSnapshot| self.delete_snapshot(request).await).await
+            }
             _ => crate::identity::handle(call).await,
         }
     }
 
     /// Moves a volume to the trash. Does nothing for a static volume.
     async fn delete_volume(&self, request: DeleteVolume) -> Result<(), Status> {
-        let Some(volume) = unless_unknown(VolumeId::parse(&request.volume_id))? else { return Ok(()) };
+        let Some(volume) = unless_unknown(VolumeId::parse(&request.volume_id))? else {
+            return Ok(());
+        };
         if volume.is_static() {
             return Ok(());
         }
@@ -94,12 +109,19 @@ impl Controller {
             return Ok(());
         }
 
-        // A user's snapshot blocks the deletion. Temporary snapshots, which cloning takes, are deleted with the volume.
-        let (temporary_snapshots, user_snapshots): (Vec<_>, Vec<_>) =
-            volume.snapshots(&client).list().await?.into_iter().partition(|info| creation::is_temporary(&info.name));
+        // A user's snapshot blocks the deletion. Temporary snapshots, which cloning takes, are
+        // deleted with the volume.
+        let (temporary_snapshots, user_snapshots): (Vec<_>, Vec<_>) = volume
+            .snapshots(&client)
+            .list()
+            .await?
+            .into_iter()
+            .partition(|info| creation::is_temporary(&info.name));
         if let Some(SnapshotInfo { name, .. }) = user_snapshots.first() {
-            let message =
-                format_args!("{} still has the snapshot {name}; delete its snapshots first", volume.directory);
+            let message = format_args!(
+                "{} still has the snapshot {name}; delete its snapshots first",
+                volume.directory
+            );
             return Err(Code::FAILED_PRECONDITION.because(message));
         }
         for SnapshotInfo { name, .. } in temporary_snapshots {
@@ -109,7 +131,8 @@ impl Controller {
 
         delete_tree(&client, &volume.directory).await?;
         if volume.find(&client).await?.is_some() {
-            return Err(Code::ABORTED.because(format_args!("somebody still writes to {}", volume.directory)));
+            return Err(Code::ABORTED
+                .because(format_args!("somebody still writes to {}", volume.directory)));
         }
 
         tracing::info!(%volume, "moved a volume to the trash");
@@ -124,10 +147,18 @@ impl Controller {
         }
         VolumeId::parse(&volume_id)?.open(&self.secret.client()?).await?;
 
-        Ok(match volume_capabilities.iter().find_map(|capability| MountOptions::of(Some(capability)).err()) {
-            Some(Status { message, .. }) => Validation { confirmed: None, message },
-            None => Validation { confirmed: Some(Confirmed { volume_capabilities }), message: String::new() },
-        })
+        Ok(
+            match volume_capabilities
+                .iter()
+                .find_map(|capability| MountOptions::of(Some(capability)).err())
+            {
+                Some(Status { message, .. }) => Validation { confirmed: None, message },
+                None => Validation {
+                    confirmed: Some(Confirmed { volume_capabilities }),
+                    message: String::new(),
+                },
+            },
+        )
     }
 
     /// Raises the quota of a volume. It is never lowered.
@@ -136,14 +167,16 @@ impl Controller {
         let requested_bytes = size_in(request.capacity_range)?.ok_or_else(missing_size)?;
         let volume = VolumeId::parse(&request.volume_id)?;
         if volume.is_static() {
-            return Err(Code::INVALID_ARGUMENT.because("the size of a static volume is set with `dfs-cli quota`"));
+            return Err(Code::INVALID_ARGUMENT
+                .because("the size of a static volume is set with `dfs-cli quota`"));
         }
 
         let _turn = self.running.begin(&volume.directory)?;
         let client = self.secret.client()?;
         let target = FileTarget::Inode(volume.open(&client).await?.inode);
 
-        let current_bytes = client.tree().usage(target.clone()).await?.usage.quota.bytes.unwrap_or(0);
+        let current_bytes =
+            client.tree().usage(target.clone()).await?.usage.quota.bytes.unwrap_or(0);
         let bytes = requested_bytes.max(current_bytes);
         let change = QuotaChange { bytes: LimitChange::Set(Some(bytes)), files: LimitChange::Keep };
         client.tree().set_quota(target, change).await?;
@@ -153,25 +186,42 @@ impl Controller {
     }
 
     async fn create_snapshot(&self, request: CreateSnapshot) -> Result<CreatedSnapshot, Status> {
-        let id = SnapshotId { name: plain_name(&request.name)?, volume: VolumeId::parse(&request.source_volume_id)? };
+        let id = SnapshotId {
+            name: plain_name(&request.name)?,
+            volume: VolumeId::parse(&request.source_volume_id)?,
+        };
         let _turns = (self.running.begin(&id.name)?, self.running.begin(&id.volume.directory)?);
         let client = self.secret.client()?;
         let volume_inode = id.volume.open(&client).await?.inode;
 
-        // Refuse a name that a snapshot of another volume has: in CSI, the names of snapshots are unique across volumes.
-        for root in client.tree().snapshot_roots().await?.into_iter().filter(|root| root.inode != volume_inode) {
-            let snapshots = client.snapshots(FileName::new(root.directory.without_slash()).ok()).list().await;
-            if snapshots.is_ok_and(|snapshots| snapshots.iter().any(|snapshot| snapshot.name == id.name)) {
-                return Err(Code::ALREADY_EXISTS
-                    .because(format_args!("{} has a snapshot with the name {}", root.directory, id.name)));
+        // Refuse a name that a snapshot of another volume has: in CSI, the names of snapshots are
+        // unique across volumes.
+        for root in client
+            .tree()
+            .snapshot_roots()
+            .await?
+            .into_iter()
+            .filter(|root| root.inode != volume_inode)
+        {
+            let snapshots =
+                client.snapshots(FileName::new(root.directory.without_slash()).ok()).list().await;
+            if snapshots
+                .is_ok_and(|snapshots| snapshots.iter().any(|snapshot| snapshot.name == id.name))
+            {
+                return Err(Code::ALREADY_EXISTS.because(format_args!(
+                    "{} has a snapshot with the name {}",
+                    root.directory, id.name
+                )));
             }
         }
 
         let info = take_snapshot(&client, &id).await?;
         tracing::info!(snapshot = %id, "took a snapshot");
 
-        let creation_time =
-            Timestamp { seconds: signed(info.time.0 / 1000), nanos: (info.time.0 % 1000 * 1_000_000) as i32 };
+        let creation_time = Timestamp {
+            seconds: signed(info.time.0 / 1000),
+            nanos: (info.time.0 % 1000 * 1_000_000) as i32,
+        };
         let snapshot_id = id.to_string();
         let source_volume_id = request.source_volume_id;
         Ok(CreatedSnapshot {
@@ -186,7 +236,9 @@ impl Controller {
     }
 
     async fn delete_snapshot(&self, request: DeleteSnapshot) -> Result<(), Status> {
-        let Some(id) = unless_unknown(SnapshotId::parse(&request.snapshot_id))? else { return Ok(()) };
+        let Some(id) = unless_unknown(SnapshotId::parse(&request.snapshot_id))? else {
+            return Ok(());
+        };
         let _turn = self.running.begin(&id.name)?;
         delete_snapshot(&self.secret.client()?, &id).await
     }
@@ -199,8 +251,11 @@ async fn take_snapshot(client: &Client, id: &SnapshotId) -> Result<SnapshotInfo,
     }
 
     match id.volume.snapshots(client).create(&id.name).await.map_err(Failure::from) {
-        // Look again: a delayed request from a killed controller may have taken the snapshot meanwhile.
-        Err(error) if error.kind != FailureKind::Unavailable => id.find(client).await?.ok_or_else(|| error.into()),
+        // Look again: a delayed request from a killed controller may have taken the snapshot
+        // meanwhile.
+        Err(error) if error.kind != FailureKind::Unavailable => {
+            id.find(client).await?.ok_or_else(|| error.into())
+        }
         outcome => Ok(outcome?),
     }
 }
@@ -224,10 +279,18 @@ async fn wait_until_freed(client: &Client, directory: &FileName) -> Result<(), S
     let start = Instant::now();
     let name = directory.as_bytes();
 
-    while client.tree().snapshot_roots().await?.iter().any(|root| root.directory.without_slash() == name) {
+    while client
+        .tree()
+        .snapshot_roots()
+        .await?
+        .iter()
+        .any(|root| root.directory.without_slash() == name)
+    {
         if start.elapsed() > FREEING_TIMEOUT {
-            return Err(Code::FAILED_PRECONDITION
-                .because(format_args!("{directory} cannot be deleted yet: {}", SnapshotRefusal::IsRoot)));
+            return Err(Code::FAILED_PRECONDITION.because(format_args!(
+                "{directory} cannot be deleted yet: {}",
+                SnapshotRefusal::IsRoot
+            )));
         }
         sleep(FREEING_PAUSE).await;
     }
@@ -253,12 +316,14 @@ async fn delete_tree(client: &Client, directory: &FileName) -> Result<(), Status
         return Err(error.into());
     }
     if let Some(cause) = first_error {
-        return Err(Code::FAILED_PRECONDITION.because(format_args!("cannot delete all of {directory}: {cause}")));
+        return Err(Code::FAILED_PRECONDITION
+            .because(format_args!("cannot delete all of {directory}: {cause}")));
     }
     Ok(())
 }
 
-/// Turns the error for a malformed id into `None`. In CSI, deleting something that does not exist succeeds.
+/// Turns the error for a malformed id into `None`. In CSI, deleting something that does not exist
+/// succeeds.
 fn unless_unknown<T>(outcome: Result<T, Status>) -> Result<Option<T>, Status> {
     match outcome {
         Err(status) if status.code == Code::NOT_FOUND => Ok(None),

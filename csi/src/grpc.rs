@@ -79,12 +79,10 @@ impl Display for Status {
 impl From<Failure> for Status {
     fn from(Failure { kind, message, .. }: Failure) -> Status {
         match kind {
-            FailureKind::Unavailable => {
-                Code::UNAVAILABLE.because(format_args!("the storage cluster is unavailable: {message}"))
-            }
-            FailureKind::Denied => {
-                Code::PERMISSION_DENIED.because(format_args!("{message}; check the Secrets from `dfs-cli csi setup`"))
-            }
+            FailureKind::Unavailable => Code::UNAVAILABLE
+                .because(format_args!("the storage cluster is unavailable: {message}")),
+            FailureKind::Denied => Code::PERMISSION_DENIED
+                .because(format_args!("{message}; check the Secrets from `dfs-cli csi setup`")),
             FailureKind::Usage => Code::INVALID_ARGUMENT.because(message),
             FailureKind::NotFound => Code::NOT_FOUND.because(message),
             FailureKind::AlreadyExists => Code::ALREADY_EXISTS.because(message),
@@ -129,7 +127,8 @@ impl Call {
         self,
         method: impl AsyncFnOnce(M) -> Result<M::Response, Status>,
     ) -> Result<Bytes, Status> {
-        let request = M::decode(self.message).map_err(|error| Code::INVALID_ARGUMENT.because(error))?;
+        let request =
+            M::decode(self.message).map_err(|error| Code::INVALID_ARGUMENT.because(error))?;
         Ok(frame(&Box::pin(method(request)).await?))
     }
 }
@@ -137,7 +136,8 @@ impl Call {
 /// Runs a call, and returns the encoded response.
 type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Result<Bytes, Status>> + Send + Sync>;
 
-/// A Unix socket and the handler of its calls. Clones share the socket, so it stays open while the listener restarts.
+/// A Unix socket and the handler of its calls. Clones share the socket, so it stays open while the
+/// listener restarts.
 #[derive(Clone)]
 pub(crate) struct Server {
     listener: Arc<UnixListener>,
@@ -146,14 +146,21 @@ pub(crate) struct Server {
 
 impl Server {
     /// Creates the socket. Only this user can connect.
-    pub(crate) fn bind<F>(socket: &Path, handle: impl Fn(Call) -> F + Send + Sync + 'static) -> Result<Server, Failure>
+    pub(crate) fn bind<F>(
+        socket: &Path,
+        handle: impl Fn(Call) -> F + Send + Sync + 'static,
+    ) -> Result<Server, Failure>
     where
         F: Future<Output = Result<Bytes, Status>> + Send + 'static,
     {
-        let listener = listen(socket).map_err(|cause| Failure::local_file("listen on", socket, &cause))?;
+        let listener =
+            listen(socket).map_err(|cause| Failure::local_file("listen on", socket, &cause))?;
         tracing::info!(socket = %socket.display(), "serving");
 
-        Ok(Server { listener: Arc::new(listener), handler: Arc::new(move |call| Box::pin(handle(call))) })
+        Ok(Server {
+            listener: Arc::new(listener),
+            handler: Arc::new(move |call| Box::pin(handle(call))),
+        })
     }
 
     /// Accepts connections. They stay open if this future is dropped.
@@ -161,7 +168,11 @@ impl Server {
         loop {
             match self.listener.accept().await {
                 Ok((stream, _)) => {
-                    scope.spawn_request(serve_connection(stream, scope.clone(), self.handler.clone()));
+                    scope.spawn_request(serve_connection(
+                        stream,
+                        scope.clone(),
+                        self.handler.clone(),
+                    ));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
@@ -188,7 +199,8 @@ fn listen(socket: &Path) -> std::io::Result<UnixListener> {
 
 /// Serves the calls of one HTTP/2 connection concurrently.
 async fn serve_connection(stream: UnixStream, scope: Scope, handler: Handler) {
-    let Ok(mut connection) = h2::server::Builder::new().max_concurrent_streams(CALLS_MAX).handshake(stream).await
+    let Ok(mut connection) =
+        h2::server::Builder::new().max_concurrent_streams(CALLS_MAX).handshake(stream).await
     else {
         return;
     };
@@ -211,12 +223,19 @@ async fn serve_connection(stream: UnixStream, scope: Scope, handler: Handler) {
 }
 
 /// Receives one request, runs `handler` in its own task, and sends the response.
-async fn serve_call(request: Request<RecvStream>, mut sender: SendResponse<Bytes>, scope: &Scope, handler: &Handler) {
+async fn serve_call(
+    request: Request<RecvStream>,
+    mut sender: SendResponse<Bytes>,
+    scope: &Scope,
+    handler: &Handler,
+) {
     let path = request.uri().path().to_owned();
     let outcome = match receive(&mut request.into_body()).await {
         Ok(message) => {
             let call = scope.spawn_request(handler(Call { path: path.clone(), message }));
-            call.await.unwrap_or_else(|_| Err(Code::INTERNAL.because("the call panicked; see the driver's log")))
+            call.await.unwrap_or_else(|_| {
+                Err(Code::INTERNAL.because("the call panicked; see the driver's log"))
+            })
         }
         Err(status) => Err(status),
     };
@@ -233,7 +252,9 @@ async fn serve_call(request: Request<RecvStream>, mut sender: SendResponse<Bytes
     trailers.insert("grpc-status", HeaderValue::from(code));
     if let Err(status) = &outcome {
         tracing::warn!(method = path, "{status}");
-        if let Ok(message) = HeaderValue::try_from(utf8_percent_encode(&status.message, ESCAPED).to_string()) {
+        if let Ok(message) =
+            HeaderValue::try_from(utf8_percent_encode(&status.message, ESCAPED).to_string())
+        {
             trailers.insert("grpc-message", message);
         }
     }
@@ -274,7 +295,8 @@ async fn receive(stream: &mut RecvStream) -> Result<Bytes, Status> {
     // Strip the prefix: the compression flag and the length.
     match (buffer.try_get_u8(), buffer.try_get_u32()) {
         (Ok(0), Ok(length)) if length as usize == buffer.len() => Ok(buffer.freeze()),
-        _ => Err(Code::INTERNAL.because("the stream does not have exactly one message without compression")),
+        _ => Err(Code::INTERNAL
+            .because("the stream does not have exactly one message without compression")),
     }
 }
 
@@ -283,15 +305,19 @@ async fn receive(stream: &mut RecvStream) -> Result<Bytes, Status> {
 /// # Errors
 /// The call's status, or [`Code::UNAVAILABLE`] if the server is not running or exits meanwhile.
 pub async fn call<M: Method>(socket: &Path, request: &M) -> Result<M::Response, Status> {
-    let unavailable =
-        |cause: &dyn Display| Code::UNAVAILABLE.because(format_args!("{} does not respond: {cause}", socket.display()));
+    let unavailable = |cause: &dyn Display| {
+        Code::UNAVAILABLE.because(format_args!("{} does not respond: {cause}", socket.display()))
+    };
     let stream = UnixStream::connect(socket).await.map_err(|cause| unavailable(&plain(&cause)))?;
 
     let exchange = async {
         let (mut sender, connection) = h2::client::handshake(stream).await?;
-        let head = Request::post(format!("http://localhost{}", M::PATH)).header("content-type", CONTENT_TYPE);
-        let (response, mut stream) =
-            sender.send_request(head.header("te", "trailers").body(()).expect("the head is valid"), false)?;
+        let head = Request::post(format!("http://localhost{}", M::PATH))
+            .header("content-type", CONTENT_TYPE);
+        let (response, mut stream) = sender.send_request(
+            head.header("te", "trailers").body(()).expect("the head is valid"),
+            false,
+        )?;
         stream.send_data(frame(request), true)?;
 
         let read = async {
@@ -302,7 +328,8 @@ pub async fn call<M: Method>(socket: &Path, request: &M) -> Result<M::Response, 
             Ok::<_, h2::Error>((message, trailers))
         };
 
-        // Drive the connection while reading. If it closes first, the response may already be buffered.
+        // Drive the connection while reading. If it closes first, the response may already be
+        // buffered.
         let mut read = std::pin::pin!(read);
         tokio::select! {
             biased;
@@ -313,7 +340,9 @@ pub async fn call<M: Method>(socket: &Path, request: &M) -> Result<M::Response, 
     };
     let (message, trailers) = exchange.await.map_err(|error| unavailable(&error))?;
 
-    let trailer = |name| percent_decode(trailers.get(name).map_or(&[], HeaderValue::as_bytes)).decode_utf8_lossy();
+    let trailer = |name| {
+        percent_decode(trailers.get(name).map_or(&[], HeaderValue::as_bytes)).decode_utf8_lossy()
+    };
     match trailer("grpc-status").parse() {
         Ok(0) => M::Response::decode(message?).map_err(|error| Code::INTERNAL.because(error)),
         Ok(code) => Err(Code(code).because(trailer("grpc-message"))),

@@ -1,12 +1,17 @@
 //! Provides Kubernetes volumes that pods on many nodes can write at once. See ADR 0066.
 //!
-//! A driver of the Container Storage Interface (CSI, version 1.12) has three parts, each a process of its own:
+//! A driver of the Container Storage Interface (CSI, version 1.12) has three parts, each a process
+//! of its own:
 //!
-//! - The [`Controller`] creates, expands, copies and deletes volumes. A volume is a directory with a quota.
-//! - The [`Mounter`] starts one mount process for each volume that its node uses, and starts it again if it dies.
-//! - The [`NodePlugin`] serves the kubelet. It calls the mounter, and binds mounts into pods. It has no key.
+//! - The [`Controller`] creates, expands, copies and deletes volumes. A volume is a directory with
+//!   a quota.
+//! - The [`Mounter`] starts one mount process for each volume that its node uses, and starts it
+//!   again if it dies.
+//! - The [`NodePlugin`] serves the kubelet. It calls the mounter, and binds mounts into pods. It
+//!   has no key.
 //!
-//! The controller and the node plugin keep no state, so they can be killed at any time. A retried call completes the work of an interrupted one.
+//! The controller and the node plugin keep no state, so they can be killed at any time. A retried
+//! call completes the work of an interrupted one.
 //!
 //! Deliberately absent: a client of Kubernetes, and the rights of an administrator.
 

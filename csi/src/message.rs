@@ -1,6 +1,8 @@
-//! The messages of CSI, with the fields that this driver uses. The specification, version 1.12, describes each.
+//! The messages of CSI, with the fields that this driver uses. The specification, version 1.12,
+//! describes each.
 //!
-//! A `oneof` is written as optional fields, which has the same encoding. Secrets in requests are never decoded.
+//! A `oneof` is written as optional fields, which has the same encoding. Secrets in requests are
+//! never decoded.
 
 #![allow(missing_docs, reason = "the specification defines each field")]
 
@@ -343,7 +345,10 @@ pub struct VolumeCondition {
 impl Capabilities {
     pub(crate) fn of(values: &[i32]) -> Capabilities {
         Capabilities {
-            capabilities: values.iter().map(|&value| Capability { rpc: Some(EnumValue { value }) }).collect(),
+            capabilities: values
+                .iter()
+                .map(|&value| Capability { rpc: Some(EnumValue { value }) })
+                .collect(),
         }
     }
 }

@@ -2,7 +2,9 @@
 //!
 //! Each volume has an actor, which fails when the mount process dies and is then restarted.
 //!
-//! The node plugin calls the mounter through CSI's two staging methods, so the two can run different releases. The mounter saves each staging request in a *record* file. After a restart, it resumes every volume that still has a mount, dead or alive.
+//! The node plugin calls the mounter through CSI's two staging methods, so the two can run
+//! different releases. The mounter saves each staging request in a *record* file. After a restart,
+//! it resumes every volume that still has a mount, dead or alive.
 
 use crate::binding::{self, CoveredMounts, MountOptions, Staging, ignore_absence, is_dead};
 use crate::grpc::{self, Call, Code, Status};
@@ -82,12 +84,18 @@ impl StagedVolume {
 
     fn options(&self) -> Result<MountOptions, Status> {
         // Leave out the group: each pod has its own, which the node plugin applies.
-        Ok(MountOptions { group: None, ..MountOptions::of(self.request.volume_capability.as_ref())? })
+        Ok(MountOptions {
+            group: None,
+            ..MountOptions::of(self.request.volume_capability.as_ref())?
+        })
     }
 }
 
 /// Reads the staged volumes from the directory `records`, which is created if needed.
-fn load_volumes(records: &Path, mount_table: &[MountPoint]) -> std::io::Result<BTreeMap<String, Arc<StagedVolume>>> {
+fn load_volumes(
+    records: &Path,
+    mount_table: &[MountPoint],
+) -> std::io::Result<BTreeMap<String, Arc<StagedVolume>>> {
     std::fs::create_dir_all(records)?;
 
     let mut volumes = BTreeMap::new();
@@ -104,7 +112,8 @@ fn load_volumes(records: &Path, mount_table: &[MountPoint]) -> std::io::Result<B
         {
             volumes.insert(volume.staging.source.clone(), volume);
         } else {
-            // Delete a record that is invalid or has no mount: the volume was unstaged meanwhile, or the node rebooted.
+            // Delete a record that is invalid or has no mount: the volume was unstaged meanwhile,
+            // or the node rebooted.
             std::fs::remove_file(path)?;
         }
     }
@@ -118,9 +127,14 @@ impl Mounter {
     ///
     /// # Errors
     /// That directory cannot be created or read.
-    pub fn new(secret: Secret, program: PathBuf, records: PathBuf) -> Result<Arc<Mounter>, Failure> {
+    pub fn new(
+        secret: Secret,
+        program: PathBuf,
+        records: PathBuf,
+    ) -> Result<Arc<Mounter>, Failure> {
         let table = MountPoint::all();
-        let volumes = load_volumes(&records, &table).map_err(|cause| Failure::local_file("read", &records, &cause))?;
+        let volumes = load_volumes(&records, &table)
+            .map_err(|cause| Failure::local_file("read", &records, &cause))?;
 
         Ok(Arc::new(Mounter {
             secret: Arc::new(secret),
@@ -144,7 +158,13 @@ impl Mounter {
         let mounter = self.clone();
         let server = grpc::Server::bind(socket, move |call| mounter.clone().handle(call))?;
 
-        Err(tree::run(&self.secret.world, tree::mounter(self, server), self.actors.clone(), &self.volume_actors).await)
+        Err(tree::run(
+            &self.secret.world,
+            tree::mounter(self, server),
+            self.actors.clone(),
+            &self.volume_actors,
+        )
+        .await)
     }
 
     pub(crate) fn staged_volumes(&self) -> Vec<Arc<StagedVolume>> {
@@ -157,7 +177,8 @@ impl Mounter {
     pub async fn wait_until_stored(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
 
-        let stagings: Vec<_> = self.volumes.lock().values().map(|volume| volume.staging.clone()).collect();
+        let stagings: Vec<_> =
+            self.volumes.lock().values().map(|volume| volume.staging.clone()).collect();
         for staging in stagings {
             while let Err(status) = self.check_stored(&staging).await {
                 tracing::warn!(path = %staging.path.display(), "{status}");
@@ -167,12 +188,17 @@ impl Mounter {
 
     async fn handle(self: Arc<Self>, call: Call) -> Result<Bytes, Status> {
         let reply = match call.path.as_str() {
-            NodeStageVolume::PATH => call.run(async |request: NodeStageVolume| self.stage(request).await).await,
-            NodeUnstageVolume::PATH => call.run(async |request: NodeUnstageVolume| self.unstage(request).await).await,
+            NodeStageVolume::PATH => {
+                call.run(async |request: NodeStageVolume| self.stage(request).await).await
+            }
+            NodeUnstageVolume::PATH => {
+                call.run(async |request: NodeUnstageVolume| self.unstage(request).await).await
+            }
             _ => crate::identity::handle(call).await,
         };
 
-        // A call can finish after the shutdown began. Fail it, because the shutdown would not wait for a new mount to store its files.
+        // A call can finish after the shutdown began. Fail it, because the shutdown would not wait
+        // for a new mount to store its files.
         if self.is_stopping.load(Ordering::Relaxed) {
             return Err(Code::UNAVAILABLE.because("the mounter is shutting down"));
         }
@@ -190,10 +216,15 @@ impl Mounter {
         let record = self.record_of(&volume.staging);
         let _turn = self.running.begin(&volume.request.staging_target_path)?;
 
-        let existing_options =
-            self.volumes.lock().get(&volume.staging.source).map(|volume| volume.options()).transpose()?;
+        let existing_options = self
+            .volumes
+            .lock()
+            .get(&volume.staging.source)
+            .map(|volume| volume.options())
+            .transpose()?;
         if existing_options.as_ref().is_some_and(|old_options| *old_options != options) {
-            return Err(Code::ALREADY_EXISTS.because("the volume is mounted on this node with other options"));
+            return Err(Code::ALREADY_EXISTS
+                .because("the volume is mounted on this node with other options"));
         }
 
         // Write the record before mounting, so that no mount is without a record.
@@ -238,21 +269,35 @@ impl Mounter {
     /// Waits until a mount has stored all its changes. Fails after [`STORE_TIMEOUT`].
     async fn check_stored(&self, staging: &Staging) -> Result<(), Status> {
         let start = Instant::now();
-        let status = |staging: &Staging| Ok(staging.mount_on(&staging.path)?.as_ref().map(MountPoint::status));
+        let status = |staging: &Staging| {
+            Ok(staging.mount_on(&staging.path)?.as_ref().map(MountPoint::status))
+        };
 
         loop {
             let files = match self.probes.run(&self.secret.world, staging, status).await? {
-                // Nothing is left to store if there is no mount, its process is dead, or it has no changes.
-                None | Some(Ok(None | Some(MountStatus { unstored_files: 0, .. }))) => return Ok(()),
-                Some(Ok(Some(MountStatus { unstored_files: 1, first_unstored, .. }))) => format!("{first_unstored} is"),
-                Some(Ok(Some(status))) => {
-                    format!("{} and {} more files are", status.first_unstored, status.unstored_files - 1)
+                // Nothing is left to store if there is no mount, its process is dead, or it has no
+                // changes.
+                None | Some(Ok(None | Some(MountStatus { unstored_files: 0, .. }))) => {
+                    return Ok(());
                 }
-                Some(Err(error)) => format!("the mount has no status ({}), so its files may be", plain(&error)),
+                Some(Ok(Some(MountStatus { unstored_files: 1, first_unstored, .. }))) => {
+                    format!("{first_unstored} is")
+                }
+                Some(Ok(Some(status))) => {
+                    format!(
+                        "{} and {} more files are",
+                        status.first_unstored,
+                        status.unstored_files - 1
+                    )
+                }
+                Some(Err(error)) => {
+                    format!("the mount has no status ({}), so its files may be", plain(&error))
+                }
             };
 
             if start.elapsed() > STORE_TIMEOUT {
-                return Err(Code::UNAVAILABLE.because(format_args!("{files} not stored in the cluster yet")));
+                return Err(Code::UNAVAILABLE
+                    .because(format_args!("{files} not stored in the cluster yet")));
             }
             sleep(STORE_PAUSE).await;
         }
@@ -268,7 +313,8 @@ impl Mounter {
 
     /// Mounts a volume unless its mount is alive, and then checks it regularly.
     ///
-    /// Returns the reason when the mount process exits or cannot start. The process keeps running if this task fails.
+    /// Returns the reason when the mount process exits or cannot start. The process keeps running
+    /// if this task fails.
     pub(crate) async fn run_volume(self: Arc<Self>, volume: Arc<StagedVolume>) -> String {
         let volume_id = &volume.request.volume_id;
         let mut tables = self.mount_table.subscribe();
@@ -279,7 +325,9 @@ impl Mounter {
         loop {
             match self.check(&volume, mounts, &mut was_live).await {
                 Ok(()) => last_fault = None,
-                Err(VolumeFault::Exited) => return format!("the mount process of {volume_id} exited"),
+                Err(VolumeFault::Exited) => {
+                    return format!("the mount process of {volume_id} exited");
+                }
                 Err(VolumeFault::CannotStart(status)) => {
                     return format!("the volume {volume_id} does not work: {status}");
                 }
@@ -300,7 +348,8 @@ impl Mounter {
 
     /// Checks a volume's `mounts`, and repairs them if any is dead or missing.
     ///
-    /// Starts the mount process only while `was_live` is false. A later exit is returned as a fault, so that the supervisor restarts the actor with a back-off.
+    /// Starts the mount process only while `was_live` is false. A later exit is returned as a
+    /// fault, so that the supervisor restarts the actor with a back-off.
     async fn check(
         &self,
         volume: &Arc<StagedVolume>,
@@ -311,7 +360,8 @@ impl Mounter {
         let staging = &volume.staging;
 
         let is_healthy = move |staging: &Staging| {
-            Ok(mounts.iter().any(|mount| mount.path() == staging.path) && !mounts.iter().any(is_dead))
+            Ok(mounts.iter().any(|mount| mount.path() == staging.path)
+                && !mounts.iter().any(is_dead))
         };
         if self.probes.run(world, staging, is_healthy).await.map_err(VolumeFault::Degraded)? {
             *was_live = true;
@@ -319,15 +369,23 @@ impl Mounter {
         }
 
         // Do nothing if a call is working on the volume, or has unstaged it meanwhile.
-        let Ok(_turn) = self.running.begin(&volume.request.staging_target_path) else { return Ok(()) };
-        if !self.volumes.lock().get(&staging.source).is_some_and(|entry| Arc::ptr_eq(entry, volume)) {
+        let Ok(_turn) = self.running.begin(&volume.request.staging_target_path) else {
+            return Ok(());
+        };
+        if !self.volumes.lock().get(&staging.source).is_some_and(|entry| Arc::ptr_eq(entry, volume))
+        {
             return Ok(());
         }
 
         if !*was_live {
             self.start_unless_live(volume).await.map_err(VolumeFault::CannotStart)?;
             *was_live = true;
-        } else if !self.probes.run(world, staging, Staging::is_live).await.map_err(VolumeFault::Degraded)? {
+        } else if !self
+            .probes
+            .run(world, staging, Staging::is_live)
+            .await
+            .map_err(VolumeFault::Degraded)?
+        {
             return Err(VolumeFault::Exited);
         }
 
@@ -343,8 +401,10 @@ impl Mounter {
         }
 
         if let Err(status) = self.start(volume).await {
-            // Succeed if the volume is live anyway: a mount process that an earlier mounter started may have won the race.
-            let is_live = self.probes.run(&self.secret.world, &volume.staging, Staging::is_live).await?;
+            // Succeed if the volume is live anyway: a mount process that an earlier mounter started
+            // may have won the race.
+            let is_live =
+                self.probes.run(&self.secret.world, &volume.staging, Staging::is_live).await?;
             return if is_live { Ok(()) } else { Err(status) };
         }
 
@@ -367,7 +427,9 @@ impl Mounter {
         }
 
         let mut command = tokio::process::Command::new(&self.program);
-        command.args(["mount", "--detach", "--allow-other", "--source-name", &staging.source]).arg(&staging.path);
+        command
+            .args(["mount", "--detach", "--allow-other", "--source-name", &staging.source])
+            .arg(&staging.path);
         command.arg(format!("--prefix={}", String::from_utf8_lossy(id.directory.as_bytes())));
         command.arg("--cluster").arg(client_file).arg("--log").arg(self.mount_log());
         if options.is_read_only {
@@ -375,17 +437,24 @@ impl Mounter {
         }
         command.args(options.arguments).stdin(Stdio::null());
 
-        let output = command.output().await.map_err(|cause| Failure::local_file("run", &self.program, &cause))?;
+        let output = command
+            .output()
+            .await
+            .map_err(|cause| Failure::local_file("run", &self.program, &cause))?;
         if output.status.success() {
             return Ok(());
         }
 
         let stderr = String::from_utf8_lossy(&output.stderr);
-        let cause = stderr.lines().find_map(|line| line.strip_prefix("error: ")).unwrap_or("its process has ended");
+        let cause = stderr
+            .lines()
+            .find_map(|line| line.strip_prefix("error: "))
+            .unwrap_or("its process has ended");
         Err(Code::INTERNAL.because(format_args!("cannot mount {}: {cause}", id.directory)))
     }
 
-    /// Returns the mounts' log: this process's standard error if it can be reopened, or else a file.
+    /// Returns the mounts' log: this process's standard error if it can be reopened, or else a
+    /// file.
     fn mount_log(&self) -> PathBuf {
         let stderr = PathBuf::from(format!("/proc/{}/fd/2", std::process::id()));
         if std::fs::File::options().append(true).open(&stderr).is_ok() {

@@ -1,10 +1,12 @@
-//! The CSI Node service: stages volumes through the [mounter](crate::Mounter), and binds them into pods.
+//! The CSI Node service: stages volumes through the [mounter](crate::Mounter), and binds them into
+//! pods.
 
 use crate::binding::{self, MountOptions, Staging, absolute, is_dead, shows_volume};
 use crate::grpc::{self, Call, Code, Status, required};
 use crate::message::{
-    Capabilities, Method, NodeGetCapabilities, NodeGetInfo, NodeGetVolumeStats, NodeInfo, NodePublishVolume,
-    NodeStageVolume, NodeUnpublishVolume, NodeUnstageVolume, Probe, VolumeCondition, VolumeStats, VolumeUsage,
+    Capabilities, Method, NodeGetCapabilities, NodeGetInfo, NodeGetVolumeStats, NodeInfo,
+    NodePublishVolume, NodeStageVolume, NodeUnpublishVolume, NodeUnstageVolume, Probe,
+    VolumeCondition, VolumeStats, VolumeUsage,
 };
 use crate::probe::MountProbes;
 use crate::running::RunningCalls;
@@ -51,7 +53,12 @@ impl NodePlugin {
     ///
     /// # Errors
     /// The socket cannot be created, or the supervisor fails.
-    pub async fn serve(world: &World, socket: &Path, name: String, mounter: PathBuf) -> Result<(), Failure> {
+    pub async fn serve(
+        world: &World,
+        socket: &Path,
+        name: String,
+        mounter: PathBuf,
+    ) -> Result<(), Failure> {
         let plugin = Arc::new(NodePlugin {
             world: world.clone(),
             name,
@@ -62,7 +69,13 @@ impl NodePlugin {
         });
         let server = grpc::Server::bind(socket, move |call| plugin.clone().handle(call))?;
 
-        Err(tree::run(world, tree::node_plugin(world, server), Arc::default(), &DynamicChildren::default()).await)
+        Err(tree::run(
+            world,
+            tree::node_plugin(world, server),
+            Arc::default(),
+            &DynamicChildren::default(),
+        )
+        .await)
     }
 
     async fn handle(self: Arc<Self>, call: Call) -> Result<Bytes, Status> {
@@ -77,14 +90,24 @@ impl NodePlugin {
                 ];
                 call.run::<NodeGetCapabilities>(async |_| Ok(Capabilities::of(&capabilities))).await
             }
-            NodeGetInfo::PATH => call.run::<NodeGetInfo>(async |_| Ok(NodeInfo { node_id: self.name.clone() })).await,
-            NodeStageVolume::PATH => call.run(async |request: NodeStageVolume| self.stage(request).await).await,
-            NodeUnstageVolume::PATH => call.run(async |request: NodeUnstageVolume| self.unstage(request).await).await,
-            NodePublishVolume::PATH => call.run(async |request: NodePublishVolume| self.publish(request).await).await,
+            NodeGetInfo::PATH => {
+                call.run::<NodeGetInfo>(async |_| Ok(NodeInfo { node_id: self.name.clone() })).await
+            }
+            NodeStageVolume::PATH => {
+                call.run(async |request: NodeStageVolume| self.stage(request).await).await
+            }
+            NodeUnstageVolume::PATH => {
+                call.run(async |request: NodeUnstageVolume| self.unstage(request).await).await
+            }
+            NodePublishVolume::PATH => {
+                call.run(async |request: NodePublishVolume| self.publish(request).await).await
+            }
             NodeUnpublishVolume::PATH => {
                 call.run(async |request: NodeUnpublishVolume| self.unpublish(request).await).await
             }
-            NodeGetVolumeStats::PATH => call.run(async |request: NodeGetVolumeStats| self.stats(request).await).await,
+            NodeGetVolumeStats::PATH => {
+                call.run(async |request: NodeGetVolumeStats| self.stats(request).await).await
+            }
             _ => crate::identity::handle(call).await,
         }
     }
@@ -92,7 +115,10 @@ impl NodePlugin {
     /// Fails if the mounter does not respond.
     async fn check_mounter(&self) -> Result<(), Status> {
         let not_running = |status| {
-            Code::UNAVAILABLE.because(format_args!("the mounter of the node {} is not running: {status}", self.name))
+            Code::UNAVAILABLE.because(format_args!(
+                "the mounter of the node {} is not running: {status}",
+                self.name
+            ))
         };
         grpc::call(&self.mounter, &Probe {}).await.map_err(not_running)
     }
@@ -104,18 +130,28 @@ impl NodePlugin {
 
     async fn unstage(&self, request: NodeUnstageVolume) -> Result<(), Status> {
         let staging = Staging::new(&request.volume_id, &request.staging_target_path)?;
-        let Err(mounter_error) = self.check_mounter().await else { return grpc::call(&self.mounter, &request).await };
+        let Err(mounter_error) = self.check_mounter().await else {
+            return grpc::call(&self.mounter, &request).await;
+        };
 
-        // The mounter is down. Detach a dead mount here: it has nothing to store, so no pod has to wait for the mounter.
+        // The mounter is down. Detach a dead mount here: it has nothing to store, so no pod has to
+        // wait for the mounter.
         let _turn = self.running.begin(&request.staging_target_path)?;
-        let detach_if_dead =
-            |staging: &Staging| if staging.is_live()? { Err(mounter_error) } else { binding::detach(&staging.path) };
+        let detach_if_dead = |staging: &Staging| {
+            if staging.is_live()? { Err(mounter_error) } else { binding::detach(&staging.path) }
+        };
         self.probes.run(&self.world, &staging, detach_if_dead).await
     }
 
     /// Makes a volume available at a pod's target path. Stages it again if it has no live mount.
     async fn publish(&self, request: NodePublishVolume) -> Result<(), Status> {
-        let NodePublishVolume { volume_id, staging_target_path, target_path, volume_capability, readonly } = request;
+        let NodePublishVolume {
+            volume_id,
+            staging_target_path,
+            target_path,
+            volume_capability,
+            readonly,
+        } = request;
         let target = absolute("target path", &target_path)?;
         let options = MountOptions::of(volume_capability.as_ref())?;
         let staging = Staging::new(&volume_id, &staging_target_path)?;
@@ -123,7 +159,8 @@ impl NodePlugin {
         let _turn = self.running.begin(&target_path)?;
 
         if !self.probes.run(&self.world, &staging, Staging::is_live).await? {
-            self.stage(NodeStageVolume { volume_id, staging_target_path, volume_capability }).await?;
+            self.stage(NodeStageVolume { volume_id, staging_target_path, volume_capability })
+                .await?;
         }
         self.check_cluster(&staging).await?;
 
@@ -132,7 +169,8 @@ impl NodePlugin {
         let options = MountOptions { is_read_only, group, ..options };
 
         // Lock an exclusive volume as a whole, so that two pods cannot both find it unused.
-        let _volume_turn = if options.is_exclusive { Some(self.running.begin(&staging.source)?) } else { None };
+        let _volume_turn =
+            if options.is_exclusive { Some(self.running.begin(&staging.source)?) } else { None };
         blocking(&self.world, move || publish(&staging, &target, &options)).await?
     }
 
@@ -140,8 +178,9 @@ impl NodePlugin {
     ///
     /// Without this check, the container would hang at its start with no explanation.
     async fn check_cluster(&self, staging: &Staging) -> Result<(), Status> {
-        let stat_root =
-            |staging: &Staging| Ok(rustix::fs::statx(CWD, &staging.path, AtFlags::STATX_FORCE_SYNC, StatxFlags::GID));
+        let stat_root = |staging: &Staging| {
+            Ok(rustix::fs::statx(CWD, &staging.path, AtFlags::STATX_FORCE_SYNC, StatxFlags::GID))
+        };
 
         match self.cluster_probes.run(&self.world, staging, stat_root).await {
             Ok(Ok(_)) => Ok(()),
@@ -149,8 +188,9 @@ impl NodePlugin {
             Err(_) => {
                 // Before blaming the cluster, check that the mount process itself does not hang.
                 self.probes.run(&self.world, staging, Staging::is_live).await?;
-                Err(Code::UNAVAILABLE
-                    .because("the storage cluster is unavailable: the mount of the volume gets no reply"))
+                Err(Code::UNAVAILABLE.because(
+                    "the storage cluster is unavailable: the mount of the volume gets no reply",
+                ))
             }
         }
     }
@@ -168,12 +208,17 @@ impl NodePlugin {
     ) -> Result<VolumeStats, Status> {
         required("id of the volume", &volume_id)?;
 
-        // Do not lock the path itself: `statvfs` can wait for the cluster, and must not delay unpublishing.
-        let _turn = self.running.begin(format_args!("the usage of {}", required("path", &volume_path)?))?;
+        // Do not lock the path itself: `statvfs` can wait for the cluster, and must not delay
+        // unpublishing.
+        let _turn =
+            self.running.begin(format_args!("the usage of {}", required("path", &volume_path)?))?;
 
         blocking(&self.world, move || match MountPoint::find(Path::new(&volume_path)) {
             Some(mount) if shows_volume(&mount, &volume_id) => Ok(stats(&mount)),
-            _ => Err(Code::NOT_FOUND.because(format_args!("the volume is not mounted on {volume_path}"))),
+            _ => {
+                Err(Code::NOT_FOUND
+                    .because(format_args!("the volume is not mounted on {volume_path}")))
+            }
         })
         .await?
     }
@@ -182,20 +227,22 @@ impl NodePlugin {
 /// Binds a staged volume on `target`, unless a live mount is already there. May block.
 fn publish(staging: &Staging, target: &Path, options: &MountOptions) -> Result<(), Status> {
     let &MountOptions { is_read_only, is_exclusive, group, .. } = options;
-    let has_other_target = || staging.mounts(&MountPoint::all()).iter().any(|mount| mount.path() != staging.path);
+    let has_other_target =
+        || staging.mounts(&MountPoint::all()).iter().any(|mount| mount.path() != staging.path);
 
     match staging.mount_on(target)? {
         Some(mount) if mount.is_read_only() != is_read_only => {
-            return Err(Code::ALREADY_EXISTS
-                .because(format_args!("the volume is mounted on {} with other options", target.display())));
+            return Err(Code::ALREADY_EXISTS.because(format_args!(
+                "the volume is mounted on {} with other options",
+                target.display()
+            )));
         }
         Some(mount) if !is_dead(&mount) => return Ok(()),
         // The new mount will cover the dead one.
         Some(_) => {}
         None if is_exclusive && has_other_target() => {
-            return Err(
-                Code::FAILED_PRECONDITION.because("another pod uses the volume, whose access mode is ReadWriteOncePod")
-            );
+            return Err(Code::FAILED_PRECONDITION
+                .because("another pod uses the volume, whose access mode is ReadWriteOncePod"));
         }
         None => {
             let outcome = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(target);
@@ -215,7 +262,11 @@ fn publish(staging: &Staging, target: &Path, options: &MountOptions) -> Result<(
 ///
 /// New files inherit the group. Existing files do not change.
 fn set_first_group(root: &Path, group: u32) -> std::io::Result<()> {
-    if root.metadata()?.gid() == 0 { std::os::unix::fs::chown(root, None, Some(group)) } else { Ok(()) }
+    if root.metadata()?.gid() == 0 {
+        std::os::unix::fs::chown(root, None, Some(group))
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns a volume's usage and condition for the kubelet. May block.
@@ -224,7 +275,11 @@ fn stats(mount: &MountPoint) -> VolumeStats {
     let space = match rustix::fs::statvfs(mount.path()) {
         Ok(space) => space,
         Err(errno) => {
-            let cause = if is_dead(mount) { "its mount process has died".to_owned() } else { plain(&errno.into()) };
+            let cause = if is_dead(mount) {
+                "its mount process has died".to_owned()
+            } else {
+                plain(&errno.into())
+            };
             return VolumeStats {
                 usage: Vec::new(),
                 volume_condition: abnormal(format!("the volume does not respond: {cause}")),

@@ -24,7 +24,8 @@ impl RunningCalls {
         if self.0.lock().insert(subject.clone()) {
             Ok(Turn { calls: self, subject })
         } else {
-            Err(Code::ABORTED.because(format_args!("an earlier call for {subject} is still running")))
+            Err(Code::ABORTED
+                .because(format_args!("an earlier call for {subject} is still running")))
         }
     }
 }

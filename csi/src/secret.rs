@@ -1,7 +1,7 @@
 //! The driver's client file, which comes from a Kubernetes Secret.
 //!
-//! A Secret is read-only, and others may be able to read it. So clients use a private copy, into which they write renewed certificates. A
-//! changed Secret gets a new copy at its next use.
+//! A Secret is read-only, and others may be able to read it. So clients use a private copy, into
+//! which they write renewed certificates. A changed Secret gets a new copy at its next use.
 
 use crate::grpc::{Code, Status};
 use crate::volume_id::digest;
@@ -38,7 +38,8 @@ pub struct Secret {
 struct SecretCopy {
     path: PathBuf,
     client: Client,
-    /// Owns the client's tasks. If one fails, the next call gets a new client, and the process continues.
+    /// Owns the client's tasks. If one fails, the next call gets a new client, and the process
+    /// continues.
     scope: Scope,
 }
 
@@ -49,7 +50,11 @@ impl Secret {
     /// That directory cannot be created.
     pub fn new(world: &World, path: PathBuf, state: PathBuf) -> Result<Secret, Failure> {
         let cannot_create = |cause: std::io::Error| Failure::local_file("create", &state, &cause);
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&state).map_err(cannot_create)?;
+        std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&state)
+            .map_err(cannot_create)?;
         let state = state.canonicalize().map_err(cannot_create)?;
 
         Ok(Secret { world: world.clone(), path, state, current_copy: Mutex::default() })
@@ -64,13 +69,15 @@ impl Secret {
     pub(crate) fn open(&self) -> Result<(PathBuf, Client), Status> {
         self.try_open().map_err(|failure| {
             Code::FAILED_PRECONDITION.because(format_args!(
-                "the Secret of the driver is wrong: {failure}; apply the output of `dfs-cli csi setup`"
+                "the Secret of the driver is wrong: {failure}; apply the output of `dfs-cli csi \
+                 setup`"
             ))
         })
     }
 
     fn try_open(&self) -> Result<(PathBuf, Client), Failure> {
-        let text = std::fs::read(&self.path).map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
+        let text = std::fs::read(&self.path)
+            .map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
         let copy_path = self.state.join(format!("client-{}.toml", digest(&text)));
 
         // Reuse the client, unless the Secret has changed or one of the client's tasks has failed.
@@ -82,29 +89,37 @@ impl Secret {
             }
         }
 
-        // Validate the Secret before copying it. Keep an existing copy, which may have a renewed certificate.
+        // Validate the Secret before copying it. Keep an existing copy, which may have a renewed
+        // certificate.
         ClusterFile::find(&self.path).map_err(ClientError::from)?;
         if !copy_path.exists() {
             local_file::replace(&copy_path, &text, 0o600)?;
         }
 
         let scope = self.world.scope.with_new_owner();
-        let settings = ClientSettings { operation_timeout: OPERATION_TIMEOUT, ..ClientSettings::default() };
-        let client = Client::from_file(&self.world.with_scope(scope.clone()), &copy_path, settings)?;
-        *self.current_copy.lock() = Some(SecretCopy { path: copy_path.clone(), client: client.clone(), scope });
+        let settings =
+            ClientSettings { operation_timeout: OPERATION_TIMEOUT, ..ClientSettings::default() };
+        let client =
+            Client::from_file(&self.world.with_scope(scope.clone()), &copy_path, settings)?;
+        *self.current_copy.lock() =
+            Some(SecretCopy { path: copy_path.clone(), client: client.clone(), scope });
         Ok((copy_path, client))
     }
 
     /// Warns regularly if the Secret is invalid or its certificate expires soon.
     ///
-    /// Renewing the private copy does not help, because a new pod starts with the Secret's certificate.
+    /// Renewing the private copy does not help, because a new pod starts with the Secret's
+    /// certificate.
     pub(crate) async fn watch(self: Arc<Self>) -> Infallible {
         loop {
             match self.open().map(|_| expiry(&self.path)) {
                 Err(status) => tracing::warn!("{status}"),
-                Ok(Some(expiry_time)) if remaining(expiry_time, self.world.wall_clock.now()) < EXPIRY_WARNING => {
+                Ok(Some(expiry_time))
+                    if remaining(expiry_time, self.world.wall_clock.now()) < EXPIRY_WARNING =>
+                {
                     tracing::warn!(
-                        "the certificate in the Secret is valid until {} UTC; apply the output of `dfs-cli csi setup` again",
+                        "the certificate in the Secret is valid until {} UTC; apply the output of \
+                         `dfs-cli csi setup` again",
                         utc(expiry_time)
                     );
                 }

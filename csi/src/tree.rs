@@ -8,7 +8,9 @@
 //!                                          └── one for each staged volume
 //! ```
 //!
-//! All three restart their children one for one. If the mounter exits, its container takes all mounts with it. So every child restarts with a back-off, which never exhausts the supervisor's restart limit.
+//! All three restart their children one for one. If the mounter exits, its container takes all
+//! mounts with it. So every child restarts with a back-off, which never exhausts the supervisor's
+//! restart limit.
 
 use crate::grpc::Server;
 use crate::mounter::{Mounter, StagedVolume};
@@ -16,7 +18,9 @@ use crate::secret::Secret;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::backoff::Backoff;
 use dfs_core::task::TaskName;
-use dfs_supervision::supervisor::{Child, DynamicChildren, Intensity, Strategy, Supervisor, Tree, TreeStatus};
+use dfs_supervision::supervisor::{
+    Child, DynamicChildren, Intensity, Strategy, Supervisor, Tree, TreeStatus,
+};
 use dfs_transport::world::World;
 use std::sync::Arc;
 
@@ -33,10 +37,13 @@ pub(crate) fn controller(secret: &Arc<Secret>, server: Server) -> Tree {
 
 /// Returns the mounter's tree, with the volumes that are staged already.
 pub(crate) fn mounter(mounter: &Arc<Mounter>, server: Server) -> Tree {
-    let children = [listener(server), secret_check(mounter.secret.clone()), mount_table(mounter.clone())];
+    let children =
+        [listener(server), secret_check(mounter.secret.clone()), mount_table(mounter.clone())];
     let mut tree = tree("csi-mounter", &mounter.secret.world, children);
 
-    tree.children.extend(mounter.staged_volumes().into_iter().map(|volume| volume_actor(mounter.clone(), volume)));
+    tree.children.extend(
+        mounter.staged_volumes().into_iter().map(|volume| volume_actor(mounter.clone(), volume)),
+    );
     tree
 }
 
@@ -50,7 +57,12 @@ pub(crate) fn volume_actor(mounter: Arc<Mounter>, volume: Arc<StagedVolume>) -> 
 }
 
 /// Runs a tree until the future is dropped. Returns only if the supervisor itself fails.
-pub(crate) async fn run(world: &World, tree: Tree, status: Arc<TreeStatus>, dynamic: &DynamicChildren) -> Failure {
+pub(crate) async fn run(
+    world: &World,
+    tree: Tree,
+    status: Arc<TreeStatus>,
+    dynamic: &DynamicChildren,
+) -> Failure {
     let reason = match Supervisor::start_dynamic(&world.scope, tree, status, dynamic).await {
         Ok(supervisor) => supervisor.gave_up().await,
         Err(reason) => reason,
@@ -60,7 +72,10 @@ pub(crate) async fn run(world: &World, tree: Tree, status: Arc<TreeStatus>, dyna
 
 /// Builds a one-for-one tree whose children restart after [`RESTART_BACKOFF`].
 fn tree(name: &'static str, world: &World, children: impl IntoIterator<Item = Child>) -> Tree {
-    let children = children.into_iter().map(|child| child.with_backoff(RESTART_BACKOFF, &world.entropy)).collect();
+    let children = children
+        .into_iter()
+        .map(|child| child.with_backoff(RESTART_BACKOFF, &world.entropy))
+        .collect();
     Tree { name, strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children }
 }
 
@@ -73,5 +88,7 @@ fn secret_check(secret: Arc<Secret>) -> Child {
 }
 
 fn mount_table(mounter: Arc<Mounter>) -> Child {
-    Child::task("mount-table", TaskName::MountTable, move |_| mounter.clone().publish_mount_tables())
+    Child::task("mount-table", TaskName::MountTable, move |_| {
+        mounter.clone().publish_mount_tables()
+    })
 }

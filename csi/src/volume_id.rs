@@ -34,7 +34,10 @@ impl VolumeId {
     /// Parses an id. A malformed id names no volume, so the error is [`Code::NOT_FOUND`].
     pub(crate) fn parse(text: &str) -> Result<VolumeId, Status> {
         let parse = |text: &str| match text.split_once(':')? {
-            ("dfs", directory) => Some(VolumeId { directory: directory.trim_matches('/').parse().ok()?, origin: None }),
+            ("dfs", directory) => Some(VolumeId {
+                directory: directory.trim_matches('/').parse().ok()?,
+                origin: None,
+            }),
             (cluster, rest) => {
                 let (inode, directory) = rest.split_once(':')?;
                 let origin = Some((cluster.parse().ok()?, inode.parse().ok()?));
@@ -43,7 +46,9 @@ impl VolumeId {
         };
 
         parse(required("id of the volume", text)?).ok_or_else(|| {
-            Code::NOT_FOUND.because(format_args!("{text} names no volume; the handle of a static one is dfs:DIRECTORY"))
+            Code::NOT_FOUND.because(format_args!(
+                "{text} names no volume; the handle of a static one is dfs:DIRECTORY"
+            ))
         })
     }
 
@@ -58,13 +63,19 @@ impl VolumeId {
             && let client_cluster = client.admin().cluster_id().await?
             && client_cluster != volume_cluster
         {
-            let message =
-                format_args!("the volume is in the cluster {volume_cluster}, but the Secret is for {client_cluster}");
+            let message = format_args!(
+                "the volume is in the cluster {volume_cluster}, but the Secret is for \
+                 {client_cluster}"
+            );
             return Err(Code::FAILED_PRECONDITION.because(message));
         }
 
         Ok(match client.tree().find(self.directory.clone()).await? {
-            Some(ListEntry::Directory(info)) if self.origin.is_none_or(|(_, inode)| inode == info.inode) => Some(info),
+            Some(ListEntry::Directory(info))
+                if self.origin.is_none_or(|(_, inode)| inode == info.inode) =>
+            {
+                Some(info)
+            }
             _ => None,
         })
     }
@@ -92,7 +103,10 @@ impl SnapshotId {
         let id = parts.and_then(|(volume, name)| {
             Some(SnapshotId { volume: VolumeId::parse(volume).ok()?, name: name.to_owned() })
         });
-        id.ok_or_else(|| Code::NOT_FOUND.because(format_args!("{text} names no snapshot; the form is VOLUME@NAME")))
+        id.ok_or_else(|| {
+            Code::NOT_FOUND
+                .because(format_args!("{text} names no snapshot; the form is VOLUME@NAME"))
+        })
     }
 
     /// Returns the snapshot, or `None` if it is gone.
@@ -101,7 +115,13 @@ impl SnapshotId {
             return Ok(None);
         }
 
-        Ok(self.volume.snapshots(client).list().await?.into_iter().find(|info| info.name == self.name))
+        Ok(self
+            .volume
+            .snapshots(client)
+            .list()
+            .await?
+            .into_iter()
+            .find(|info| info.name == self.name))
     }
 }
 

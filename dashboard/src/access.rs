@@ -1,12 +1,14 @@
 //! Decides which requests the dashboard serves.
 //!
-//! Other users of the machine can connect to the port, and any web site can make the browser send requests to it. So:
+//! Other users of the machine can connect to the port, and any web site can make the browser send
+//! requests to it. So:
 //!
 //! - `Host` must name the loopback interface. This stops DNS rebinding.
 //! - A browser enters with a token that works once, so a link in a history or a log is worthless.
-//! - It then gets a cookie that scripts cannot read, and that is not sent with requests from other sites.
-//! - Browsers send a cookie to all ports of a host. So the pages and the cookie have a random path, which another server
-//!   on this machine cannot guess.
+//! - It then gets a cookie that scripts cannot read, and that is not sent with requests from other
+//!   sites.
+//! - Browsers send a cookie to all ports of a host. So the pages and the cookie have a random path,
+//!   which another server on this machine cannot guess.
 
 use axum::http::header::{COOKIE, HOST};
 use axum::http::{HeaderMap, Method, Uri};
@@ -51,7 +53,12 @@ pub enum Denial {
 
 impl Gate {
     pub fn new(entropy: Entropy) -> Gate {
-        Gate { token: watch::Sender::new(secret(&entropy)), path: secret(&entropy), session: secret(&entropy), entropy }
+        Gate {
+            token: watch::Sender::new(secret(&entropy)),
+            path: secret(&entropy),
+            session: secret(&entropy),
+            entropy,
+        }
     }
 
     /// Returns the token that admits the next browser.
@@ -60,8 +67,15 @@ impl Gate {
     }
 
     /// Checks a request. Replaces the token if the request uses it.
-    pub fn admit<'a>(&self, method: &Method, uri: &'a Uri, headers: &HeaderMap) -> Result<Admission<'a>, Denial> {
-        let header_values = |name| headers.get_all(name).into_iter().map(|value| value.to_str().unwrap_or_default());
+    pub fn admit<'a>(
+        &self,
+        method: &Method,
+        uri: &'a Uri,
+        headers: &HeaderMap,
+    ) -> Result<Admission<'a>, Denial> {
+        let header_values = |name| {
+            headers.get_all(name).into_iter().map(|value| value.to_str().unwrap_or_default())
+        };
         if header_values(HOST).count() != 1 || !header_values(HOST).all(is_loopback) {
             return Err(Denial::ForeignHost);
         }
@@ -77,16 +91,22 @@ impl Gate {
 
         match uri.path().trim_start_matches('/').split_once('/') {
             Some(("assets", name)) => Ok(Admission::Asset(name)),
-            Some((path, page)) if is_same(path, &self.path) && has_cookie() => Ok(Admission::Page(page)),
-            // Refuse prefetches, which carry `Sec-Purpose`. A browser may fetch a link while the user is still typing it, which would use up the token.
-            None if uri.path() == "/" && !headers.contains_key("sec-purpose") => self.enter(uri.query()),
+            Some((path, page)) if is_same(path, &self.path) && has_cookie() => {
+                Ok(Admission::Page(page))
+            }
+            // Refuse prefetches, which carry `Sec-Purpose`. A browser may fetch a link while the
+            // user is still typing it, which would use up the token.
+            None if uri.path() == "/" && !headers.contains_key("sec-purpose") => {
+                self.enter(uri.query())
+            }
             _ => Err(Denial::Stranger),
         }
     }
 
     /// Exchanges the one-time token in `query` for the session cookie.
     fn enter(&self, query: Option<&str>) -> Result<Admission<'static>, Denial> {
-        let candidate = query.and_then(|query| query.strip_prefix("token=")).ok_or(Denial::Stranger)?;
+        let candidate =
+            query.and_then(|query| query.strip_prefix("token=")).ok_or(Denial::Stranger)?;
 
         // Check and replace the token in one step, so that only one request can use it.
         let is_valid = self.token.send_if_modified(|token| {
@@ -101,7 +121,8 @@ impl Gate {
         }
 
         let home = format!("/{}/", self.path);
-        let cookie = format!("{COOKIE_NAME}={}; Path={home}; HttpOnly; SameSite=Strict", self.session);
+        let cookie =
+            format!("{COOKIE_NAME}={}; Path={home}; HttpOnly; SameSite=Strict", self.session);
         Ok(Admission::Entry { cookie, home })
     }
 }
@@ -138,7 +159,13 @@ mod tests {
         for host in ["127.0.0.1:7480", "localhost:1", "LOCALHOST", "[::1]:80", "[::1]"] {
             assert!(is_loopback(host), "{host}");
         }
-        for host in ["", "evil.test", "localhost.evil.test:80", "127.0.0.1.evil.test", "localhost:80@evil.test"] {
+        for host in [
+            "",
+            "evil.test",
+            "localhost.evil.test:80",
+            "127.0.0.1.evil.test",
+            "localhost:80@evil.test",
+        ] {
             assert!(!is_loopback(host), "{host}");
         }
     }

@@ -1,4 +1,5 @@
-//! Finds the storage nodes that hold a part of a file. The work is bounded, whatever the size of the file.
+//! Finds the storage nodes that hold a part of a file. The work is bounded, whatever the size of
+//! the file.
 
 use dfs_client::report::words::chunk_range;
 use dfs_client::{Client, ClientError, FileInfo};
@@ -13,7 +14,10 @@ const CHUNKS_MAX: u64 = 256;
 /// Maximum number of extents in a map. Each costs two requests.
 const EXTENTS_MAX: usize = 16;
 
-const _: () = assert!(CHUNKS_MAX < (LOCATE_PAGE_MAX as u64 - 1) * CHUNKS_PER_GROUP as u64, "one page of locations");
+const _: () = assert!(
+    CHUNKS_MAX < (LOCATE_PAGE_MAX as u64 - 1) * CHUNKS_PER_GROUP as u64,
+    "one page of locations"
+);
 
 /// A part of a file, with the replicas of its chunks.
 pub struct ChunkMap {
@@ -41,7 +45,11 @@ pub struct MappedChunk {
 
 impl ChunkMap {
     /// Maps a file's chunks, starting at the byte offset `from`.
-    pub async fn fetch(client: &Client, file: FileInfo, from: u64) -> Result<ChunkMap, ClientError> {
+    pub async fn fetch(
+        client: &Client,
+        file: FileInfo,
+        from: u64,
+    ) -> Result<ChunkMap, ClientError> {
         let from = from.min(file.size);
         let page = client.tree().extents_page(file.revision(), (from..u64::MAX).into()).await?;
         let (extents, cutoff) = first_extents(page.extents);
@@ -50,7 +58,8 @@ impl ChunkMap {
         let mut ranges = Vec::new();
         for extent in &extents {
             let range = chunk_range(extent);
-            let locations = client.tree().locate_page(file.inode, extent.blob, range.first.group()).await?;
+            let locations =
+                client.tree().locate_page(file.inode, extent.blob, range.first.group()).await?;
             chunks.extend(chunks_of(extent, &locations.groups));
             ranges.push(range);
         }
@@ -104,9 +113,18 @@ fn chunks_of(extent: &Extent, groups: &[GroupLocations]) -> Vec<MappedChunk> {
             chunks.push(MappedChunk {
                 blob: extent.blob,
                 index,
-                offset: extent.offset + (u64::from(index.0) * chunk_size).saturating_sub(extent.from),
-                holders: holders.iter().filter(|holder| holder.held.has(slot)).map(|holder| holder.node).collect(),
-                damaged: holders.iter().filter(|holder| holder.bad.has(slot)).map(|holder| holder.node).collect(),
+                offset: extent.offset
+                    + (u64::from(index.0) * chunk_size).saturating_sub(extent.from),
+                holders: holders
+                    .iter()
+                    .filter(|holder| holder.held.has(slot))
+                    .map(|holder| holder.node)
+                    .collect(),
+                damaged: holders
+                    .iter()
+                    .filter(|holder| holder.bad.has(slot))
+                    .map(|holder| holder.node)
+                    .collect(),
                 coded: if group.parity.is_some() { Some(group.clone()) } else { None },
             });
         }
@@ -122,14 +140,24 @@ mod tests {
     const CHUNK: u64 = 4 << 20;
 
     fn extent(offset: u64, from: u64, length: u64) -> Extent {
-        Extent { offset, blob: BlobNumber(1), blob_size: 1 << 40, chunk_size: ChunkSize::default(), from, length }
+        Extent {
+            offset,
+            blob: BlobNumber(1),
+            blob_size: 1 << 40,
+            chunk_size: ChunkSize::default(),
+            from,
+            length,
+        }
     }
 
     #[test]
     fn a_map_ends_after_a_bounded_number_of_chunks_and_extents() {
         let end = CHUNKS_MAX * CHUNK;
         assert_eq!(first_extents(vec![extent(0, 0, end)]), (vec![extent(0, 0, end)], None));
-        assert_eq!(first_extents(vec![extent(0, 5, 1 << 39)]), (vec![extent(0, 5, end - 5)], Some(end - 5)));
+        assert_eq!(
+            first_extents(vec![extent(0, 5, 1 << 39)]),
+            (vec![extent(0, 5, end - 5)], Some(end - 5))
+        );
         assert_eq!(first_extents(vec![extent(0, 0, end - 1), extent(end, 0, 1)]).1, Some(end));
 
         let (taken, cut) = first_extents((0..100).map(|offset| extent(offset, 0, 1)).collect());

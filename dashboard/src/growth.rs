@@ -63,7 +63,10 @@ impl Growth {
 
         // Without growth the quotient is not finite, so `full_in` becomes `None`.
         let growth_bytes = self.latest.bytes.saturating_sub(oldest.bytes);
-        let full_in = Duration::try_from_secs_f64(period.as_secs_f64() * free_bytes as f64 / growth_bytes as f64).ok();
+        let full_in = Duration::try_from_secs_f64(
+            period.as_secs_f64() * free_bytes as f64 / growth_bytes as f64,
+        )
+        .ok();
         Some(Forecast { full_in, observed: period })
     }
 }
@@ -81,7 +84,10 @@ mod tests {
         assert_eq!(growth.forecast(100), None);
 
         growth.record(WallTime(3_600_000), 10);
-        assert_eq!(growth.forecast(100), Some(Forecast { full_in: Some(10 * hour), observed: hour }));
+        assert_eq!(
+            growth.forecast(100),
+            Some(Forecast { full_in: Some(10 * hour), observed: hour })
+        );
 
         for step in 7..2000 {
             growth.record(WallTime(step * 600_000), 10);

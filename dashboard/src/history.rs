@@ -27,7 +27,8 @@ impl TrafficHistory {
     /// Records a poll. `sample` is absent if no leader responded.
     pub fn record(&mut self, now: WallTime, sample: Option<TrafficSample>) {
         // Compare with the oldest recent sample that comes from the same leader.
-        let rates = sample.and_then(|sample| self.recent.iter().find_map(|earlier| sample.rates_since(earlier)));
+        let rates = sample
+            .and_then(|sample| self.recent.iter().find_map(|earlier| sample.rates_since(earlier)));
 
         self.points.retain(|(at, _)| age(*at, now) <= HISTORY_SPAN);
         self.points.push_back((now, rates));
@@ -38,8 +39,15 @@ impl TrafficHistory {
     }
 
     /// Returns each point's age, and the figure that `value` selects from its rates.
-    pub fn series(&self, now: WallTime, value: impl Fn(&TrafficRates) -> Option<u64>) -> Vec<(Duration, Option<u64>)> {
-        self.points.iter().map(|(at, rates)| (age(*at, now), rates.as_ref().and_then(&value))).collect()
+    pub fn series(
+        &self,
+        now: WallTime,
+        value: impl Fn(&TrafficRates) -> Option<u64>,
+    ) -> Vec<(Duration, Option<u64>)> {
+        self.points
+            .iter()
+            .map(|(at, rates)| (age(*at, now), rates.as_ref().and_then(&value)))
+            .collect()
     }
 }
 
@@ -57,12 +65,17 @@ mod tests {
         let mut history = TrafficHistory::default();
         for second in 0..=2000 {
             let term = if second < 1997 { 1 } else { 2 };
-            let mut sample = TrafficSample { term, elapsed: Duration::from_secs(second), ..TrafficSample::default() };
+            let mut sample = TrafficSample {
+                term,
+                elapsed: Duration::from_secs(second),
+                ..TrafficSample::default()
+            };
             sample.totals.reads.bytes = second * 50;
             history.record(WallTime(second * 1000), (second != 1997).then_some(sample));
         }
 
-        let series = history.series(WallTime(2_000_000), |rates| Some(rates.reads.bytes_per_second as u64));
+        let series =
+            history.series(WallTime(2_000_000), |rates| Some(rates.reads.bytes_per_second as u64));
         assert_eq!(series[0], (HISTORY_SPAN, Some(50)));
         let last: Vec<_> = series[series.len() - 5..].iter().map(|(_, value)| *value).collect();
         assert_eq!(last, [Some(50), None, None, Some(50), Some(50)]);

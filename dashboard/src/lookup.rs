@@ -1,15 +1,20 @@
 //! Fetches and caches the data that only one page needs, such as a directory's entries.
 //!
-//! Browsers that show the same page share one lookup, so the load on the cluster does not grow with their number. A lookup
-//! sends a bounded number of requests. Without a leader, a page keeps its last lookup.
+//! Browsers that show the same page share one lookup, so the load on the cluster does not grow with
+//! their number. A lookup sends a bounded number of requests. Without a leader, a page keeps its
+//! last lookup.
 
 use super::chunk_map::ChunkMap;
 use super::observation::Observation;
 use super::route::Route;
 use super::usage_map::UsageMap;
-use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, NodeReport, WallTime, World};
+use dfs_client::{
+    Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, NodeReport, WallTime, World,
+};
 use dfs_core::id::{NodeName, Role};
-use dfs_core::wire::metadata::{DeletedPage, EntryPage, Health, ListDeleted, ListLevel, RootInfo, SnapshotInfo};
+use dfs_core::wire::metadata::{
+    DeletedPage, EntryPage, Health, ListDeleted, ListLevel, RootInfo, SnapshotInfo,
+};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -69,7 +74,8 @@ impl Lookups {
 
     /// Returns a page's lookup, and fetches it if the cached one is stale.
     ///
-    /// Returns `None` if the page needs no lookup, or if there is neither a leader nor a cached lookup.
+    /// Returns `None` if the page needs no lookup, or if there is neither a leader nor a cached
+    /// lookup.
     pub async fn get(&self, route: &Route, observation: &Observation) -> Option<Arc<Lookup>> {
         let slot = self.slot(route);
         let mut entry = slot.lock().await;
@@ -91,7 +97,10 @@ impl Lookups {
     /// Returns a page's cache entry, creating it if necessary, and marks it as the most recent.
     fn slot(&self, route: &Route) -> Slot {
         let mut slots = self.slots.lock();
-        let entry = slots.iter().position(|(other, _)| other == route).and_then(|index| slots.remove(index));
+        let entry = slots
+            .iter()
+            .position(|(other, _)| other == route)
+            .and_then(|index| slots.remove(index));
         let slot = entry.map(|(_, slot)| slot).unwrap_or_default();
 
         if slots.len() == CACHED_PAGES_MAX {
@@ -112,19 +121,29 @@ impl Lookups {
 
         // Do not ask a dead node, because the page would have to wait for the timeout.
         if observation.has_leader && node.health == Health::Dead {
-            return Some(NodeReport { name, address, description: Err("it sends no heartbeats".to_owned()) });
+            return Some(NodeReport {
+                name,
+                address,
+                description: Err("it sends no heartbeats".to_owned()),
+            });
         }
         Some(self.client.admin().node_report(name, address).await)
     }
 
     /// Fetches a page's data. Returns `None` if it needs none, or if there is no leader to ask.
-    async fn fetch(&self, route: &Route, observation: &Observation) -> Option<Result<Subject, ClientError>> {
+    async fn fetch(
+        &self,
+        route: &Route,
+        observation: &Observation,
+    ) -> Option<Result<Subject, ClientError>> {
         let client = &self.client;
         let tree = self.client.tree();
 
         Some(match route.clone() {
             Route::Overview | Route::Nodes | Route::AtRisk | Route::Events { .. } => return None,
-            Route::Node(name) => Ok(Subject::Node(Box::new(self.describe(name, observation).await?))),
+            Route::Node(name) => {
+                Ok(Subject::Node(Box::new(self.describe(name, observation).await?)))
+            }
             _ if !observation.has_leader => return None,
             Route::Directory { name, after } => {
                 let prefix = name.as_ref().map(FileName::prefix).unwrap_or_default();
@@ -134,10 +153,17 @@ impl Lookups {
             Route::File { name, from } => fetch_file(client, name, from).await,
             Route::Usage { name } => UsageMap::fetch(tree, name).await.map(Subject::Usage),
             Route::Roots => tree.snapshot_roots().await.map(Subject::Roots),
-            Route::Snapshots { name } => client.snapshots(name).list().await.map(Subject::Snapshots),
+            Route::Snapshots { name } => {
+                client.snapshots(name).list().await.map(Subject::Snapshots)
+            }
             Route::Trash { after } => {
                 let after = after.map(|position| position.to_vec());
-                let request = ListDeleted { prefix: Default::default(), whole_name: false, after, limit: ROWS_MAX };
+                let request = ListDeleted {
+                    prefix: Default::default(),
+                    whole_name: false,
+                    after,
+                    limit: ROWS_MAX,
+                };
                 tree.list_deleted_page(&request).await.map(Subject::Trash)
             }
         })

@@ -5,7 +5,9 @@ use dfs_client::diagnosis::Diagnosis;
 use dfs_client::{ClusterNodes, NodeReport};
 use dfs_core::id::NodeId;
 use dfs_core::time::WallTime;
-use dfs_core::wire::metadata::{ClusterSummary, DegradedFiles, Event, MetadataNodeInfo, StorageNodeInfo};
+use dfs_core::wire::metadata::{
+    ClusterSummary, DegradedFiles, Event, MetadataNodeInfo, StorageNodeInfo,
+};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -17,7 +19,8 @@ pub struct Observation {
     pub diagnosis: Diagnosis,
     /// True if a leader responded to this poll. Otherwise `report` comes from an earlier poll.
     pub has_leader: bool,
-    /// False if the user may not see the state of the cluster. The observation then omits that state.
+    /// False if the user may not see the state of the cluster. The observation then omits that
+    /// state.
     pub is_observer: bool,
     /// The leader's latest report. `None` if no leader has responded since the dashboard started.
     pub report: Option<Arc<LeaderReport>>,

@@ -86,18 +86,25 @@ pub fn render(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> M
             };
             (name.to_string(), Route::Nodes, node::page(context, *name, report))
         }
-        Route::Events { before } => ("Events".to_owned(), Route::EVENTS, events::page(context, *before)),
+        Route::Events { before } => {
+            ("Events".to_owned(), Route::EVENTS, events::page(context, *before))
+        }
         Route::AtRisk => {
-            let content =
-                html! { (files::heading(context, route)) (context.outage_notice()) (files::at_risk(context)) };
+            let content = html! { (files::heading(context, route)) (context.outage_notice()) (files::at_risk(context)) };
             (files::title(route), Route::ROOT, content)
         }
         Route::Usage { name } => {
-            let content = html! { (usage::heading(name.as_ref())) (looked_up(context, route, lookup)) };
+            let content =
+                html! { (usage::heading(name.as_ref())) (looked_up(context, route, lookup)) };
             (usage::title(name.as_ref()), Route::USAGE, content)
         }
-        Route::Directory { .. } | Route::File { .. } | Route::Trash { .. } | Route::Roots | Route::Snapshots { .. } => {
-            let content = html! { (files::heading(context, route)) (looked_up(context, route, lookup)) };
+        Route::Directory { .. }
+        | Route::File { .. }
+        | Route::Trash { .. }
+        | Route::Roots
+        | Route::Snapshots { .. } => {
+            let content =
+                html! { (files::heading(context, route)) (looked_up(context, route, lookup)) };
             (files::title(route), Route::ROOT, content)
         }
     };
@@ -127,7 +134,9 @@ fn looked_up(context: Context<'_>, route: &Route, lookup: Option<&Lookup>) -> Ma
         Ok(Subject::FileDetails(info)) => file::details_only(info),
         Ok(Subject::Usage(map)) => usage::page(map),
         Ok(Subject::Node(_)) => html! {},
-        Err(error) => html! { div.card { (empty("Nothing to show", capitalised(&error.to_string()))) } },
+        Err(error) => {
+            html! { div.card { (empty("Nothing to show", capitalised(&error.to_string()))) } }
+        }
     };
 
     let is_old = !context.observation.has_leader || age(*at, context.now) > LOOKUP_AGE_MAX;
@@ -146,9 +155,11 @@ fn frame(context: Context<'_>, title: &str, tab: &Route, content: Markup) -> Mar
         ("Usage", Route::USAGE),
         ("Events", Route::EVENTS),
     ];
-    let is_shown = |route: &Route| observation.is_observer || ![Route::Nodes, Route::EVENTS].contains(route);
+    let is_shown =
+        |route: &Route| observation.is_observer || ![Route::Nodes, Route::EVENTS].contains(route);
 
-    let full_title = if observation.is_observer { format!("{title} · {verdict}") } else { title.to_owned() };
+    let full_title =
+        if observation.is_observer { format!("{title} · {verdict}") } else { title.to_owned() };
     let disconnected = html! {
         b { "The dashboard does not respond." }
         " This page is not updated any more. Is " code { "dfs-cli dashboard" } " still running?"

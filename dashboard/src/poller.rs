@@ -1,6 +1,8 @@
 //! The one task that polls the cluster for all browsers.
 //!
-//! A poll asks the leader for its summary, the nodes, the new events and the files that are known to lack replicas. It also asks each metadata node to describe itself. It sends nothing to storage nodes, because their heartbeats already carry their figures to the leader.
+//! A poll asks the leader for its summary, the nodes, the new events and the files that are known
+//! to lack replicas. It also asks each metadata node to describe itself. It sends nothing to
+//! storage nodes, because their heartbeats already carry their figures to the leader.
 
 use super::history::TrafficHistory;
 use super::observation::{LeaderReport, Observation};
@@ -103,8 +105,10 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
 
     let at = world.wall_clock.now();
     traffic.record(at, Some(summary.traffic));
-    let data_bytes =
-        summary.file_bytes.saturating_add(summary.restorable_bytes).saturating_add(*summary.snapshot_bytes);
+    let data_bytes = summary
+        .file_bytes
+        .saturating_add(summary.restorable_bytes)
+        .saturating_add(*summary.snapshot_bytes);
     growth.record(at, data_bytes);
 
     // Clear the cached events after a recovery, which reuses their numbers.
@@ -127,13 +131,26 @@ async fn poll(world: &World, client: &Client, last: Option<&Observation>) -> Obs
         events.push_back(event);
     }
 
-    let descriptions: MemberDescriptions =
-        members.iter().filter_map(|member| Some((member.name.id, member.description.clone().ok()?))).collect();
+    let descriptions: MemberDescriptions = members
+        .iter()
+        .filter_map(|member| Some((member.name.id, member.description.clone().ok()?)))
+        .collect();
     let certificates = nodes.certificates(&descriptions);
-    let diagnosis = Diagnosis::with_certificates(&summary, admin.authority_expires(), certificates, at);
+    let diagnosis =
+        Diagnosis::with_certificates(&summary, admin.authority_expires(), certificates, at);
 
     let report = Some(Arc::new(LeaderReport { at, summary, nodes, degraded }));
-    Observation { at, diagnosis, has_leader: true, is_observer: true, report, members, events, traffic, growth }
+    Observation {
+        at,
+        diagnosis,
+        has_leader: true,
+        is_observer: true,
+        report,
+        members,
+        events,
+        traffic,
+        growth,
+    }
 }
 
 /// Returns the files that lack replicas, or `None` if they are not known.
@@ -161,11 +178,17 @@ async fn without_leader(
 
     // Fall back to asking the members from the last poll.
     let members = last.iter().flat_map(|last| &last.members);
-    let addresses = members.map(|member| NodeAddress { node: member.name.id, address: member.address });
+    let addresses =
+        members.map(|member| NodeAddress { node: member.name.id, address: member.address });
     (Diagnosis::unreachable(error), describe(client, addresses).await)
 }
 
 /// Asks each of these metadata nodes for its report, concurrently.
 async fn describe(client: &Client, members: impl Iterator<Item = NodeAddress>) -> Vec<NodeReport> {
-    join_all(members.map(|member| client.admin().node_report(NodeName::metadata(member.node), member.address))).await
+    join_all(
+        members.map(|member| {
+            client.admin().node_report(NodeName::metadata(member.node), member.address)
+        }),
+    )
+    .await
 }

@@ -1,6 +1,7 @@
 //! The addresses of all pages.
 //!
-//! All pages share one URL directory, and take their arguments from the query string. Links can therefore be relative, and no page needs the secret path.
+//! All pages share one URL directory, and take their arguments from the query string. Links can
+//! therefore be relative, and no page needs the secret path.
 
 use axum::extract::Query;
 use axum::http::Uri;
@@ -105,9 +106,10 @@ impl fmt::Display for Route {
             Route::Directory { name, after } => {
                 ("files", vec![("name", text(name.as_ref())), ("after", text(after.as_ref()))])
             }
-            Route::File { name, from } => {
-                ("file", vec![("name", text(Some(name))), ("from", text((*from > 0).then_some(from)))])
-            }
+            Route::File { name, from } => (
+                "file",
+                vec![("name", text(Some(name))), ("from", text((*from > 0).then_some(from)))],
+            ),
             Route::AtRisk => ("at-risk", vec![]),
             Route::Usage { name } => ("usage", vec![("name", text(name.as_ref()))]),
             Route::Roots => ("snapshots", vec![]),
@@ -172,7 +174,14 @@ mod tests {
 
     #[test]
     fn an_invalid_link_leads_nowhere() {
-        for link in ["node", "node?name=client-1", "file?name=../a", "file?name=a&from=-1", "files?name=", "nodes/x"] {
+        for link in [
+            "node",
+            "node?name=client-1",
+            "file?name=../a",
+            "file?name=a&from=-1",
+            "files?name=",
+            "nodes/x",
+        ] {
             assert_eq!(parse(link), None, "{link}");
         }
     }

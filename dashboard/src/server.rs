@@ -21,8 +21,8 @@ use tokio::sync::watch;
 const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-         base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src \
+         'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
     ),
     ("x-content-type-options", "nosniff"),
     ("referrer-policy", "no-referrer"),
@@ -39,9 +39,21 @@ struct Asset {
 }
 
 const ASSETS: [Asset; 3] = [
-    Asset { name: "style.css", media_type: "text/css; charset=utf-8", content: include_str!("assets/style.css") },
-    Asset { name: "live.js", media_type: "text/javascript; charset=utf-8", content: include_str!("assets/live.js") },
-    Asset { name: "icon.svg", media_type: "image/svg+xml", content: include_str!("assets/icon.svg") },
+    Asset {
+        name: "style.css",
+        media_type: "text/css; charset=utf-8",
+        content: include_str!("assets/style.css"),
+    },
+    Asset {
+        name: "live.js",
+        media_type: "text/javascript; charset=utf-8",
+        content: include_str!("assets/live.js"),
+    },
+    Asset {
+        name: "icon.svg",
+        media_type: "image/svg+xml",
+        content: include_str!("assets/icon.svg"),
+    },
 ];
 
 /// The state that all requests share.
@@ -67,7 +79,12 @@ impl Site {
 }
 
 /// Checks a request at the gate, and serves or refuses it.
-async fn respond(State(site): State<Arc<Site>>, method: Method, uri: Uri, headers: HeaderMap) -> Response {
+async fn respond(
+    State(site): State<Arc<Site>>,
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Response {
     let not_found = || html(StatusCode::NOT_FOUND, notice::not_found());
 
     let response = match site.gate.admit(&method, &uri, &headers) {
@@ -75,7 +92,8 @@ async fn respond(State(site): State<Arc<Site>>, method: Method, uri: Uri, header
             Some(asset) => ([(CONTENT_TYPE, asset.media_type)], asset.content).into_response(),
             None => not_found(),
         },
-        // Forward with a page instead of an HTTP redirect. After a redirect, the browser would withhold the `SameSite=Strict` cookie if the link came from another site.
+        // Forward with a page instead of an HTTP redirect. After a redirect, the browser would
+        // withhold the `SameSite=Strict` cookie if the link came from another site.
         Ok(Admission::Entry { cookie, home }) => {
             ([(SET_COOKIE, cookie)], html(StatusCode::OK, notice::entry(&home))).into_response()
         }
@@ -85,7 +103,8 @@ async fn respond(State(site): State<Arc<Site>>, method: Method, uri: Uri, header
         },
         Err(Denial::Method) => (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "GET")]).into_response(),
         Err(Denial::ForeignHost) => {
-            (StatusCode::FORBIDDEN, "Open the dashboard as 127.0.0.1 or localhost.\n").into_response()
+            (StatusCode::FORBIDDEN, "Open the dashboard as 127.0.0.1 or localhost.\n")
+                .into_response()
         }
         Err(Denial::Stranger) => html(StatusCode::FORBIDDEN, notice::stranger()),
     };

@@ -27,12 +27,15 @@ impl UsageMap {
     /// Fetches the usage of a directory, or of the root if `name` is `None`.
     pub async fn fetch(tree: &Tree, name: Option<FileName>) -> Result<UsageMap, ClientError> {
         let prefix = name.as_ref().map(FileName::prefix).unwrap_or_default();
-        let total = match tree.usage(name.map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from)).await {
-            Err(error) if error.kind() == ErrorKind::Denied => None,
-            result => Some(result?.usage),
-        };
+        let total =
+            match tree.usage(name.map_or(FileTarget::Inode(InodeId::ROOT), FileTarget::from)).await
+            {
+                Err(error) if error.kind() == ErrorKind::Denied => None,
+                result => Some(result?.usage),
+            };
 
-        let mut map = UsageMap { total, largest: Vec::new(), quotas: Vec::new(), is_partial: false };
+        let mut map =
+            UsageMap { total, largest: Vec::new(), quotas: Vec::new(), is_partial: false };
         if let Some(total) = total
             && total.directories > 0
         {
@@ -43,7 +46,12 @@ impl UsageMap {
     }
 
     /// Reads up to [`PAGES_MAX`] pages of subdirectories, and keeps the largest ones.
-    async fn add_directories(&mut self, tree: &Tree, directory: InodeId, prefix: &[u8]) -> Result<(), ClientError> {
+    async fn add_directories(
+        &mut self,
+        tree: &Tree,
+        directory: InodeId,
+        prefix: &[u8],
+    ) -> Result<(), ClientError> {
         let mut after = None;
         for _ in 0..PAGES_MAX {
             let page = tree.usage_page(directory, after).await?;
@@ -71,7 +79,8 @@ impl UsageMap {
         for _ in 0..PAGES_MAX {
             let page = tree.quota_page(after).await?;
 
-            let is_below = |info: &QuotaInfo| NameBytes::concat(&[&info.directory, b"/"]).starts_with(prefix);
+            let is_below =
+                |info: &QuotaInfo| NameBytes::concat(&[&info.directory, b"/"]).starts_with(prefix);
             self.quotas.extend(page.quotas.into_iter().filter(is_below));
             self.quotas.sort_by_key(|info| Reverse(info.percent()));
             self.quotas.truncate(QUOTAS_MAX);

@@ -1,7 +1,8 @@
 //! The audit log, which has one line for each change by a client and for each refused request.
 //!
-//! A line is a `tracing` event with the target [`AUDIT_TARGET`]. It costs nothing unless the process subscribes to that target.
-//! If a request came through a gateway, its line also names the gateway and the access key. Secrets are never logged.
+//! A line is a `tracing` event with the target [`AUDIT_TARGET`]. It costs nothing unless the
+//! process subscribes to that target. If a request came through a gateway, its line also names the
+//! gateway and the access key. Secrets are never logged.
 
 use dfs_core::meta::{Caller, Command, Entry};
 use dfs_core::model::{ANONYMOUS, Signer};
@@ -22,7 +23,8 @@ pub(crate) struct AuditedChange {
 impl AuditedChange {
     /// Describes a log entry for the audit log.
     ///
-    /// Returns `None` if auditing is off, or if the cluster itself proposed the entry. `key_user` owns the access key that signed the request.
+    /// Returns `None` if auditing is off, or if the cluster itself proposed the entry. `key_user`
+    /// owns the access key that signed the request.
     pub(crate) fn of(entry: &Entry, key_user: Option<String>) -> Option<AuditedChange> {
         if entry.caller == Caller::Cluster || !is_enabled() {
             return None;
@@ -62,7 +64,9 @@ struct AuditedSender<'a> {
 impl<'a> AuditedSender<'a> {
     fn of(caller: &'a Caller, key_user: Option<&'a str>) -> AuditedSender<'a> {
         let (user, access_key) = match caller {
-            Caller::Signed { signer: Signer::Key(id, _), .. } => (key_user.unwrap_or_default(), Some(id.as_str())),
+            Caller::Signed { signer: Signer::Key(id, _), .. } => {
+                (key_user.unwrap_or_default(), Some(id.as_str()))
+            }
             Caller::Signed { signer: Signer::Anonymous, .. } => (ANONYMOUS, None),
             _ => return AuditedSender { user: caller.name(), access_key: None, gateway: None },
         };

@@ -1,6 +1,8 @@
 //! Group commit for any kind of work: items that arrive while a batch runs form the next batch.
 //!
-//! Waking a thread or sending a packet costs more than a small request does. A batch pays that cost only once. Its results also arrive together, so the callers' next steps tend to form a batch again.
+//! Waking a thread or sending a packet costs more than a small request does. A batch pays that cost
+//! only once. Its results also arrive together, so the callers' next steps tend to form a batch
+//! again.
 
 use dfs_transport::lock::Mutex;
 use dfs_transport::world::Scope;
@@ -46,7 +48,11 @@ impl<T: Send + Sync + 'static> Batcher<T> {
     /// Adds `item` to the next batch, which starts after this call.
     ///
     /// Each batch runs in its own task, and uses the `run` that was passed with its first item.
-    pub fn add<F: Future<Output = ()> + Send>(&self, item: T, run: impl FnOnce(Vec<T>) -> F + Send + 'static) {
+    pub fn add<F: Future<Output = ()> + Send>(
+        &self,
+        item: T,
+        run: impl FnOnce(Vec<T>) -> F + Send + 'static,
+    ) {
         // Join the waiting batch if there is one. Otherwise this item opens a new batch.
         let items = {
             let mut next = self.next.lock();
@@ -69,7 +75,11 @@ impl<T: Send + Sync + 'static> Batcher<T> {
                 && !waits.items.is_zero()
             {
                 let target_size = FULL_ITEMS.min(**previous_size);
-                let _ = timeout(waits.items, items.subscribe().wait_for(|items| items.len() >= target_size)).await;
+                let _ = timeout(
+                    waits.items,
+                    items.subscribe().wait_for(|items| items.len() >= target_size),
+                )
+                .await;
                 **previous_size = items.borrow().len();
             }
 
@@ -133,7 +143,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_batch_can_be_overlapped() {
         let waits = BatchWaits { turn: 10 * MS, items: Duration::ZERO };
-        assert_eq!(batches(waits, &[0, 5, 9, 50]).await, [(0, vec![0]), (15, vec![5, 9]), (60, vec![50])]);
+        assert_eq!(
+            batches(waits, &[0, 5, 9, 50]).await,
+            [(0, vec![0]), (15, vec![5, 9]), (60, vec![50])]
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -150,7 +163,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_batch_waits_a_while_for_as_many_items_as_the_last_one_had() {
         let waits = BatchWaits { turn: Duration::MAX, items: 10 * MS };
-        let expected = [(0, vec![0]), (100, vec![1, 2]), (304, vec![300, 304]), (510, vec![500]), (700, vec![700])];
+        let expected = [
+            (0, vec![0]),
+            (100, vec![1, 2]),
+            (304, vec![300, 304]),
+            (510, vec![500]),
+            (700, vec![700]),
+        ];
         assert_eq!(batches(waits, &[0, 1, 2, 300, 304, 500, 700]).await, expected);
     }
 }

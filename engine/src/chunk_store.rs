@@ -1,29 +1,38 @@
 //! The chunk store: keeps a storage node's chunks in append-only segment files.
 //!
-//! The store owns one locked data directory. The file `STORE` identifies the store, the files in `segments/` contain
-//! the records, and a key-value store contains the index, which can be rebuilt from the segments. A record is one chunk
-//! with its checksums (see [`record`] for the format). Each record has an *epoch*: the number of the placement, the
-//! choice of storage nodes, under which the chunk was written.
+//! The store owns one locked data directory. The file `STORE` identifies the store, the files in
+//! `segments/` contain the records, and a key-value store contains the index, which can be rebuilt
+//! from the segments. A record is one chunk with its checksums (see [`record`] for the format).
+//! Each record has an *epoch*: the number of the placement, the choice of storage nodes, under
+//! which the chunk was written.
 //!
-//! **Guarantees.** When [`ChunkWriter::seal`] succeeds, the record is durable and complete. There is at most one valid
-//! record per (file, chunk index, epoch), and its content never changes. A damaged record is not reported as stored,
-//! and can be replaced by the same content. Payload that fails its checksum is never returned. After a crash, an
-//! unsealed record is absent or complete.
+//! **Guarantees.** When [`ChunkWriter::seal`] succeeds, the record is durable and complete. There
+//! is at most one valid record per (file, chunk index, epoch), and its content never changes. A
+//! damaged record is not reported as stored, and can be replaced by the same content. Payload that
+//! fails its checksum is never returned. After a crash, an unsealed record is absent or complete.
 //!
-//! **Writes.** [`ChunkStore::begin_write`] claims the chunk for one writer and reserves a region at the end of the last
-//! segment. Two *workers*, threads that run jobs one after the other, do the disk work. The *write worker* writes each writer's payload into its region. Sealing passes the record's last piece to the *flush worker*. That worker writes the last pieces of all waiting records, makes them durable with one fdatasync per segment, adds the records to the index, and then reports success to the writers.
+//! **Writes.** [`ChunkStore::begin_write`] claims the chunk for one writer and reserves a region at
+//! the end of the last segment. Two *workers*, threads that run jobs one after the other, do the
+//! disk work. The *write worker* writes each writer's payload into its region. Sealing passes the
+//! record's last piece to the *flush worker*. That worker writes the last pieces of all waiting
+//! records, makes them durable with one fdatasync per segment, adds the records to the index, and
+//! then reports success to the writers.
 //!
-//! **Failures.** A write that fails for lack of space affects only the records in it. After an IO error of a write, or a
-//! failed fdatasync or index write, the store accepts no more work ([`ChunkStore::failed`]), and the node must exit. When
-//! the disk is full, the store refuses new chunks and loses nothing. It also refuses them while the disk does not respond.
+//! **Failures.** A write that fails for lack of space affects only the records in it. After an IO
+//! error of a write, or a failed fdatasync or index write, the store accepts no more work
+//! ([`ChunkStore::failed`]), and the node must exit. When the disk is full, the store refuses new
+//! chunks and loses nothing. It also refuses them while the disk does not respond.
 //!
-//! **Bounds.** A writer has up to two pieces of [`DISK_PIECE_BYTES`](dfs_core::limit::DISK_PIECE_BYTES), and at most 64 jobs
-//! wait for the write worker. Callers limit the number of writers and readers.
+//! **Bounds.** A writer has up to two pieces of
+//! [`DISK_PIECE_BYTES`](dfs_core::limit::DISK_PIECE_BYTES), and at most 64 jobs wait for the write
+//! worker. Callers limit the number of writers and readers.
 //!
-//! **Space.** The region of a deleted record is freed at once, and a segment without records is removed. File systems that
-//! cannot free parts of a file keep the space until the other records of the segment have moved.
+//! **Space.** The region of a deleted record is freed at once, and a segment without records is
+//! removed. File systems that cannot free parts of a file keep the space until the other records of
+//! the segment have moved.
 //!
-//! **Deliberately absent**: the store does not compare received payload with its SHA-256 checksums; callers do that.
+//! **Deliberately absent**: the store does not compare received payload with its SHA-256 checksums;
+//! callers do that.
 
 mod allocator;
 mod compaction;
@@ -94,7 +103,8 @@ const SEGMENT_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
 /// The store saves an index checkpoint after this many bytes of new records.
 ///
-/// A restart scans only the records after the last checkpoint, so a lower value makes restarts faster.
+/// A restart scans only the records after the last checkpoint, so a lower value makes restarts
+/// faster.
 const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
 /// The store also saves a checkpoint this long after the last one, if anything has changed.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
@@ -120,7 +130,8 @@ pub enum StoreError {
     /// The number of checksums does not match the length of the chunk.
     #[error("the checksums do not fit the chunk")]
     BadSums,
-    /// A damaged record can only be replaced by its original content, but the new payload has another checksum.
+    /// A damaged record can only be replaced by its original content, but the new payload has
+    /// another checksum.
     #[error("the store's copy of this chunk is damaged, and had other content")]
     OtherBytes,
     /// The disk has no space for the chunk.
@@ -145,16 +156,25 @@ pub enum StoreError {
     #[error("another process uses this data directory")]
     Locked,
     /// The data directory has segments, but its identity file `STORE` is missing or damaged.
-    #[error("the data directory has segments, but its STORE file is missing or damaged; restore it from a backup")]
+    #[error(
+        "the data directory has segments, but its STORE file is missing or damaged; restore it \
+         from a backup"
+    )]
     IdentityLost,
     /// The disk cannot read the file `STORE`, and its copy cannot be used either.
-    #[error("the disk cannot read the file STORE at byte 0, and its copy STORE.copy cannot be used; check the disk")]
+    #[error(
+        "the disk cannot read the file STORE at byte 0, and its copy STORE.copy cannot be used; \
+         check the disk"
+    )]
     IdentityUnreadable,
     /// The disk cannot read a segment file, and the damage goes beyond a few bad sectors.
     #[error("the disk returns errors for the file {} at byte {}; check the disk", segment::path(.0.segment), .0.offset)]
     SegmentUnreadable(Position),
     /// The data directory has a format that this version cannot read.
-    #[error("another version of this program has written the data directory, and this version cannot read it")]
+    #[error(
+        "another version of this program has written the data directory, and this version cannot \
+         read it"
+    )]
     OtherFormat,
     /// The data directory cannot be read or written.
     #[error("the data directory cannot be opened ({0})")]
@@ -171,7 +191,9 @@ impl StoreError {
     /// Converts the IO error of a failed write.
     fn of_write(error: &io::Error) -> StoreError {
         match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::WriteZero => StoreError::Full,
+            io::ErrorKind::StorageFull
+            | io::ErrorKind::QuotaExceeded
+            | io::ErrorKind::WriteZero => StoreError::Full,
             kind => StoreError::WriteFailed(kind),
         }
     }
@@ -237,8 +259,12 @@ pub struct OpenStore<'s> {
     pub settings: StoreSettings,
 }
 
-/// Whether a chunk can be written now or is already stored. Returned by [`ChunkStore::begin_write`].
-#[allow(clippy::large_enum_variant, reason = "it is matched at once; a box would cost an allocation per write")]
+/// Whether a chunk can be written now or is already stored. Returned by
+/// [`ChunkStore::begin_write`].
+#[allow(
+    clippy::large_enum_variant,
+    reason = "it is matched at once; a box would cost an allocation per write"
+)]
 pub enum BeginWrite {
     /// The chunk can be written with this writer.
     Write(ChunkWriter),
@@ -251,7 +277,8 @@ pub enum BeginWrite {
     },
 }
 
-/// A handle to the chunk store, which keeps the chunks of a storage node on its disk. Clones refer to the same store.
+/// A handle to the chunk store, which keeps the chunks of a storage node on its disk. Clones refer
+/// to the same store.
 #[derive(Clone)]
 pub struct ChunkStore {
     stored: Arc<StoredRecords>,
@@ -290,13 +317,20 @@ impl ChunkStore {
             let membership = recovered.identity.membership;
             let may_have_lost = recovered.may_have_lost;
             let stored = Arc::new(StoredRecords::new(store_scope, disk, recovered, &settings, now));
-            Ok((Arc::new(WriteWorkers::new(stored, first_sequence)), Arc::new(Mutex::new(membership)), may_have_lost))
+            Ok((
+                Arc::new(WriteWorkers::new(stored, first_sequence)),
+                Arc::new(Mutex::new(membership)),
+                may_have_lost,
+            ))
         };
         let (workers, membership, may_have_lost) = scope_blocking(scope, recover).await?;
 
-        let housekeeping = scope.spawn_permanent(TaskName::Housekeeping, run_housekeeping(Arc::downgrade(&workers)));
-        let compaction = scope.spawn_permanent(TaskName::Compaction, compaction::compact(Arc::downgrade(&workers)));
-        let hang_detector = scope.spawn_permanent(TaskName::HangDetector, hang::watch(Arc::downgrade(&workers)));
+        let housekeeping = scope
+            .spawn_permanent(TaskName::Housekeeping, run_housekeeping(Arc::downgrade(&workers)));
+        let compaction = scope
+            .spawn_permanent(TaskName::Compaction, compaction::compact(Arc::downgrade(&workers)));
+        let hang_detector =
+            scope.spawn_permanent(TaskName::HangDetector, hang::watch(Arc::downgrade(&workers)));
 
         Ok(ChunkStore {
             stored: workers.stored.clone(),
@@ -312,9 +346,14 @@ impl ChunkStore {
     /// `epoch` is the current epoch of the chunk's group. Each new placement starts an epoch.
     ///
     /// # Errors
-    /// [`StoreError::WriteInProgress`], [`StoreError::Full`], [`StoreError::Hangs`], [`StoreError::WrongLength`] if a chunk
-    /// cannot have this length.
-    pub async fn begin_write(&self, chunk: ChunkId, epoch: Epoch, length: u32) -> Result<BeginWrite, StoreError> {
+    /// [`StoreError::WriteInProgress`], [`StoreError::Full`], [`StoreError::Hangs`],
+    /// [`StoreError::WrongLength`] if a chunk cannot have this length.
+    pub async fn begin_write(
+        &self,
+        chunk: ChunkId,
+        epoch: Epoch,
+        length: u32,
+    ) -> Result<BeginWrite, StoreError> {
         self.stored.health.check()?;
         if self.stored.health.is_hanging() {
             return Err(StoreError::Hangs);
@@ -332,8 +371,9 @@ impl ChunkStore {
         match ChunkWriter::try_begin(&workers, claim, length, now) {
             Ok(writer) => writer.map(BeginWrite::Write),
             Err(claim) => {
-                let begin =
-                    scope_blocking(&self.stored.scope, move || ChunkWriter::begin(&workers, claim, length, now));
+                let begin = scope_blocking(&self.stored.scope, move || {
+                    ChunkWriter::begin(&workers, claim, length, now)
+                });
                 self.stored.health.unless_hanging(begin).await?
             }
         }
@@ -362,16 +402,25 @@ impl ChunkStore {
         }
 
         let stored = self.stored.clone();
-        scope_blocking(&self.stored.scope, move || ChunkReader::open(stored, RecordKey { chunk, epoch })).await
+        scope_blocking(&self.stored.scope, move || {
+            ChunkReader::open(stored, RecordKey { chunk, epoch })
+        })
+        .await
     }
 
     /// Returns the durable chunks of a group, in ascending order.
     ///
-    /// A group is up to 16 consecutive chunks of a blob. Chunks that are known to be damaged are omitted. Reads only the index.
+    /// A group is up to 16 consecutive chunks of a blob. Chunks that are known to be damaged are
+    /// omitted. Reads only the index.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
-    pub async fn held(&self, blob: BlobId, group: GroupIndex, epoch: Epoch) -> Result<Vec<HeldChunk>, StoreError> {
+    pub async fn held(
+        &self,
+        blob: BlobId,
+        group: GroupIndex,
+        epoch: Epoch,
+    ) -> Result<Vec<HeldChunk>, StoreError> {
         self.stored.health.check()?;
         let stored = self.stored.clone();
         scope_blocking(&self.stored.scope, move || stored.held(blob, group, epoch)).await
@@ -389,13 +438,15 @@ impl ChunkStore {
         self.stored.owner.store
     }
 
-    /// Returns the cluster that this chunk store belongs to, or `None` if the store has not joined one.
+    /// Returns the cluster that this chunk store belongs to, or `None` if the store has not joined
+    /// one.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterIdentity> {
         self.membership.lock().map(|membership| membership.cluster)
     }
 
-    /// Returns the key with which the node checks tokens, or `None` if the store has not joined a cluster.
+    /// Returns the key with which the node checks tokens, or `None` if the store has not joined a
+    /// cluster.
     #[must_use]
     pub fn key(&self) -> Option<StoreKey> {
         self.membership.lock().map(|membership| membership.key)
@@ -403,11 +454,12 @@ impl ChunkStore {
 
     /// Records on disk which cluster this chunk store belongs to.
     ///
-    /// Later calls can change only the metadata history and the key, as a metadata recovery does. Such a change takes effect in memory even if the disk is full.
+    /// Later calls can change only the metadata history and the key, as a metadata recovery does.
+    /// Such a change takes effect in memory even if the disk is full.
     ///
     /// # Errors
-    /// [`StoreError::WrongCluster`] if the store already belongs to another cluster. Other errors if the store is
-    /// stopping or cannot write to its disk.
+    /// [`StoreError::WrongCluster`] if the store already belongs to another cluster. Other errors
+    /// if the store is stopping or cannot write to its disk.
     pub async fn join(&self, new_membership: StoreMembership) -> Result<(), StoreError> {
         self.stored.health.check()?;
 
@@ -418,7 +470,8 @@ impl ChunkStore {
             match current {
                 Some(current) if current == new_membership => return Ok(()),
                 Some(StoreMembership { cluster, .. })
-                    if cluster != new_membership.cluster && !new_membership.cluster.replaces(&cluster) =>
+                    if cluster != new_membership.cluster
+                        && !new_membership.cluster.replaces(&cluster) =>
                 {
                     return Err(StoreError::WrongCluster);
                 }
@@ -455,10 +508,14 @@ impl ChunkStore {
     /// Returns the name and the queue length of each worker thread.
     #[must_use]
     pub fn queues(&self) -> [(&'static str, usize); 2] {
-        [("chunk-writes", self.workers.writes.waiting()), ("chunk-flushes", self.workers.flushes.waiting())]
+        [
+            ("chunk-writes", self.workers.writes.waiting()),
+            ("chunk-flushes", self.workers.flushes.waiting()),
+        ]
     }
 
-    /// Returns the chunk store's load: its disk space, chunks, reads and writes. Does not access the disk.
+    /// Returns the chunk store's load: its disk space, chunks, reads and writes. Does not access
+    /// the disk.
     #[must_use]
     pub fn load(&self) -> StorageLoad {
         self.stored.load()
@@ -479,7 +536,8 @@ impl ChunkStore {
 
     /// Finishes the sealed writes, saves the index and unlocks the data directory.
     ///
-    /// Writes that have not called [`ChunkWriter::seal`] are abandoned. Does nothing if the store is already closed.
+    /// Writes that have not called [`ChunkWriter::seal`] are abandoned. Does nothing if the store
+    /// is already closed.
     pub async fn close(&self) {
         if self.stored.health.closed.swap(true, Ordering::AcqRel) {
             return;
@@ -488,7 +546,11 @@ impl ChunkStore {
         // Let the sealed records reach the disk, and then refuse all further writes.
         self.workers.sealed.idle().await;
         let stored = self.stored.clone();
-        let _ = self.workers.writes.run(move || stored.health.writes_closed.store(true, Ordering::Release)).await;
+        let _ = self
+            .workers
+            .writes
+            .run(move || stored.health.writes_closed.store(true, Ordering::Release))
+            .await;
 
         let stored = self.stored.clone();
         let _ = self.workers.flushes.run(move || stored.finish()).await;
@@ -506,12 +568,15 @@ async fn run_housekeeping(workers: Weak<WriteWorkers>) -> Infallible {
         let now = Instant::now();
 
         let job_records = stored.clone();
-        let refresh = move || job_records.allocator.refresh_space(now, job_records.health.check().is_ok());
+        let refresh =
+            move || job_records.allocator.refresh_space(now, job_records.health.check().is_ok());
         let _ = stored.scope.blocking(refresh).await;
 
         let unsaved_bytes = stored.unsaved_bytes.load(Ordering::Acquire);
-        let has_changed = unsaved_bytes > 0 || stored.may_have_empty_segments.load(Ordering::Acquire);
-        let is_checkpoint_old = now.saturating_duration_since(last_checkpoint) >= CHECKPOINT_INTERVAL;
+        let has_changed =
+            unsaved_bytes > 0 || stored.may_have_empty_segments.load(Ordering::Acquire);
+        let is_checkpoint_old =
+            now.saturating_duration_since(last_checkpoint) >= CHECKPOINT_INTERVAL;
         if unsaved_bytes >= CHECKPOINT_BYTES || (has_changed && is_checkpoint_old) {
             let stored = stored.clone();
             // The result can be ignored: an error marks the store as failed, and the node exits.

@@ -1,6 +1,8 @@
 //! The file `FORMAT`, which has the format level of a data directory.
 //!
-//! A node stores a level here before it writes any data of that level. A build that is too old therefore exits before it changes the directory. A directory without the file has the first level. The file is one line of text, which ends with a CRC32C.
+//! A node stores a level here before it writes any data of that level. A build that is too old
+//! therefore exits before it changes the directory. A directory without the file has the first
+//! level. The file is one line of text, which ends with a CRC32C.
 
 use crate::disk::{Disk, try_read};
 use dfs_core::checksum::crc32c;
@@ -32,7 +34,12 @@ impl DirectoryLevel {
     pub fn open(disk: Arc<dyn Disk>, supported: LevelRange) -> io::Result<DirectoryLevel> {
         let level = read(&*disk)?;
         supported.check_readable(level).map_err(into_io)?;
-        Ok(DirectoryLevel { disk, supported, stored: AtomicU16::new(level.0), replacing: Mutex::default() })
+        Ok(DirectoryLevel {
+            disk,
+            supported,
+            stored: AtomicU16::new(level.0),
+            replacing: Mutex::default(),
+        })
     }
 
     /// Returns the level that is stored. Does not block.
@@ -98,7 +105,8 @@ fn decode(bytes: &[u8]) -> Option<FormatLevel> {
 
 /// Reads the stored level. A missing or damaged file counts as the first level.
 ///
-/// Damage does not stop the node: the cluster sends the level again, and refuses the node if its build is too old.
+/// Damage does not stop the node: the cluster sends the level again, and refuses the node if its
+/// build is too old.
 fn read(disk: &dyn Disk) -> io::Result<FormatLevel> {
     let file = match disk.open(PATH, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(FormatLevel::FIRST),
@@ -108,7 +116,10 @@ fn read(disk: &dyn Disk) -> io::Result<FormatLevel> {
     let mut bytes = [0; 64];
     let level = try_read(&*file, 0, &mut bytes)?.and_then(|length| decode(&bytes[..length]));
     if level.is_none() {
-        tracing::warn!(path = PATH, "the file with the format level is damaged, and will be written again");
+        tracing::warn!(
+            path = PATH,
+            "the file with the format level is damaged, and will be written again"
+        );
     }
     Ok(level.unwrap_or_default())
 }

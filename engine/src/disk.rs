@@ -1,8 +1,9 @@
 //! The interface to a node's data directory.
 //!
-//! All methods block the thread, so call them on a worker thread, never on a task of the async runtime. Paths are
-//! relative to the data directory, with `/` between components. Written data is durable only after
-//! [`DiskFile::sync_data`]. A new, renamed or removed name is durable only after [`Disk::sync_directory`].
+//! All methods block the thread, so call them on a worker thread, never on a task of the async
+//! runtime. Paths are relative to the data directory, with `/` between components. Written data is
+//! durable only after [`DiskFile::sync_data`]. A new, renamed or removed name is durable only after
+//! [`Disk::sync_directory`].
 
 pub mod buffer;
 pub mod directory;
@@ -17,11 +18,12 @@ const READS_MAX: usize = 3;
 
 /// Access to a node's data directory, on a real or a simulated disk.
 pub trait Disk: Send + Sync + 'static {
-    /// Opens a file for reading and writing. If `create` is true, creates the file if it does not exist.
+    /// Opens a file for reading and writing. If `create` is true, creates the file if it does not
+    /// exist.
     ///
     /// # Errors
-    /// [`io::ErrorKind::NotFound`] if the file does not exist and `create` is false, and other errors of the file
-    /// system.
+    /// [`io::ErrorKind::NotFound`] if the file does not exist and `create` is false, and other
+    /// errors of the file system.
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Renames a file. An existing file with the new name is replaced.
@@ -46,7 +48,8 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Returns an id of the file system, or `None` if it is unknown.
     ///
-    /// Two directories have the same id only if they share a file system on the same machine. Does not block.
+    /// Two directories have the same id only if they share a file system on the same machine. Does
+    /// not block.
     fn file_system(&self) -> Option<u64> {
         None
     }
@@ -62,7 +65,8 @@ pub trait Disk: Send + Sync + 'static {
 pub trait DiskFile: Send + Sync + 'static {
     /// Fills `buffer` with the bytes at `offset`, and returns how many were read.
     ///
-    /// The count is below `buffer.len()` only at the end of the file. Implementations retry short reads with [`read_full`].
+    /// The count is below `buffer.len()` only at the end of the file. Implementations retry short
+    /// reads with [`read_full`].
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
     /// Like [`DiskFile::read_at`], but may bypass the page cache.
@@ -74,7 +78,8 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Fills `buffer` from the page cache. Returns false if the bytes at `offset` are not cached.
     ///
-    /// This call does not wait for missing bytes. But Linux starts to read them, which can block on a busy disk, so use it only for recent data.
+    /// This call does not wait for missing bytes. But Linux starts to read them, which can block on
+    /// a busy disk, so use it only for recent data.
     fn read_cached(&self, _offset: u64, _buffer: &mut [u8]) -> bool {
         false
     }
@@ -82,17 +87,20 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Writes all pieces one after the other, starting at `offset`.
     fn write_at(&self, offset: u64, pieces: &[io::IoSlice<'_>]) -> io::Result<()>;
 
-    /// Makes all earlier writes durable (fdatasync). After a failure, the caller must never rely on this file again.
+    /// Makes all earlier writes durable (fdatasync). After a failure, the caller must never rely on
+    /// this file again.
     fn sync_data(&self) -> io::Result<()>;
 
     /// Reserves disk space for a range, and extends the file if necessary.
     ///
-    /// If the file system supports reservations, later writes to the range cannot fail for lack of space.
+    /// If the file system supports reservations, later writes to the range cannot fail for lack of
+    /// space.
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()>;
 
     /// Frees the disk space of a range, which then reads as zeros.
     ///
-    /// The file's length stays the same. Returns false and does nothing if the file system cannot free parts of a file.
+    /// The file's length stays the same. Returns false and does nothing if the file system cannot
+    /// free parts of a file.
     fn deallocate(&self, offset: u64, length: u64) -> io::Result<bool>;
 
     /// Tries to evict a range from the page cache, so that the next read comes from the disk.

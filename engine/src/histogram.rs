@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The upper limits of a histogram's buckets, in microseconds. One more bucket counts all longer durations.
+/// The upper limits of a histogram's buckets, in microseconds. One more bucket counts all longer
+/// durations.
 pub const BUCKETS_US: [u64; 15] = [
-    100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
-    10_000_000,
+    100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
+    1_000_000, 2_500_000, 10_000_000,
 ];
 
 /// A histogram of durations, which any thread can update.
@@ -20,7 +21,8 @@ pub struct Histogram {
 /// The content of a [`Histogram`] at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Distribution {
-    /// The number of durations in each bucket. The last bucket counts those above the highest limit in [`BUCKETS_US`].
+    /// The number of durations in each bucket. The last bucket counts those above the highest limit
+    /// in [`BUCKETS_US`].
     pub counts: [u64; BUCKETS_US.len() + 1],
     /// The sum of all recorded durations.
     pub sum: Duration,
@@ -57,7 +59,8 @@ impl Distribution {
     /// Returns how many durations exceeded `limit`, which must be one of the bucket bounds.
     #[must_use]
     pub fn count_above(&self, limit: Duration) -> u64 {
-        let first_bucket = BUCKETS_US.partition_point(|bound| u128::from(*bound) <= limit.as_micros());
+        let first_bucket =
+            BUCKETS_US.partition_point(|bound| u128::from(*bound) <= limit.as_micros());
         self.counts[first_bucket..].iter().sum()
     }
 
@@ -82,7 +85,10 @@ mod tests {
         let distribution = histogram.distribution();
         assert_eq!((distribution.counts[0], distribution.counts[1]), (2, 1));
         assert_eq!(distribution.counts[BUCKETS_US.len() - 1..], [1, 1]);
-        assert_eq!((distribution.count(), distribution.sum), (5, Duration::from_micros(20_000_202)));
+        assert_eq!(
+            (distribution.count(), distribution.sum),
+            (5, Duration::from_micros(20_000_202))
+        );
         assert!(BUCKETS_US.is_sorted());
     }
 }

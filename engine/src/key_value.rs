@@ -1,7 +1,9 @@
-//! The interface to ordered key-value stores. The Raft state machine and the chunk index each use one.
+//! The interface to ordered key-value stores. The Raft state machine and the chunk index each use
+//! one.
 //!
-//! A store maps byte strings to byte strings. Users that need several tables start their keys with a prefix for each
-//! table. All methods block the thread, so call them on a worker thread, and write from one thread only.
+//! A store maps byte strings to byte strings. Users that need several tables start their keys with
+//! a prefix for each table. All methods block the thread, so call them on a worker thread, and
+//! write from one thread only.
 
 pub mod cached;
 pub mod conformance;
@@ -31,14 +33,21 @@ pub trait KeyValueView: Send + Sync + 'static {
     }
 
     /// Returns the first `limit` pairs with keys between `start` and `end`, in ascending order.
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError>;
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError>;
 
-    /// Returns the pair with the highest key between `start` and `end`, or `None` if there is no key between them.
+    /// Returns the pair with the highest key between `start` and `end`, or `None` if there is no
+    /// key between them.
     fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<Pair>, KeyValueError>;
 
     /// Returns all pairs, in pages.
     ///
-    /// Prefer this to [`pages`] for reading a whole snapshot. It can release the snapshot early, whereas a live snapshot may make its store keep all later commits in memory.
+    /// Prefer this to [`pages`] for reading a whole snapshot. It can release the snapshot early,
+    /// whereas a live snapshot may make its store keep all later commits in memory.
     fn into_pages(self: Arc<Self>) -> Pages {
         Box::new(pages(self, Bound::Unbounded, Bound::Unbounded))
     }
@@ -77,7 +86,10 @@ pub fn is_empty_range(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
     match (start, end) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
         (Bound::Included(start), Bound::Included(end)) => start > end,
-        (Bound::Included(start) | Bound::Excluded(start), Bound::Included(end) | Bound::Excluded(end)) => start >= end,
+        (
+            Bound::Included(start) | Bound::Excluded(start),
+            Bound::Included(end) | Bound::Excluded(end),
+        ) => start >= end,
     }
 }
 
@@ -91,13 +103,15 @@ pub trait KeyValue: KeyValueView {
     /// Waits until all earlier batches are durable.
     fn persist(&self) -> Result<(), KeyValueError>;
 
-    /// Returns a snapshot of the store's current content in constant time. Later commits do not change the snapshot.
+    /// Returns a snapshot of the store's current content in constant time. Later commits do not
+    /// change the snapshot.
     fn snapshot(&self) -> Arc<dyn KeyValueView>;
 }
 
 /// The named key-value stores of a data directory.
 pub trait KeyValueStores: Send + Sync + 'static {
-    /// Opens the key-value store `name`, and creates the store if it does not exist. A store must not be open twice.
+    /// Opens the key-value store `name`, and creates the store if it does not exist. A store must
+    /// not be open twice.
     fn open(&self, name: &str) -> Result<Arc<dyn KeyValue>, KeyValueError>;
 
     /// Removes the key-value store `name` if it exists. The store must not be open.
@@ -105,7 +119,8 @@ pub trait KeyValueStores: Send + Sync + 'static {
 
     /// Moves the store `name` aside if it exists, and keeps its files for an investigation.
     ///
-    /// The name becomes free for a new store. Only the store that was set aside last is kept. The store must not be open.
+    /// The name becomes free for a new store. Only the store that was set aside last is kept. The
+    /// store must not be open.
     fn set_aside(&self, name: &str) -> Result<(), KeyValueError>;
 
     /// Returns the names of all key-value stores, sorted.
@@ -166,7 +181,8 @@ impl Batch {
 /// The process must then exit, because the store is unusable until it is reopened.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyValueError {
-    /// The disk returned an error, the store is in use, or it has failed before. The store's files may be undamaged.
+    /// The disk returned an error, the store is in use, or it has failed before. The store's files
+    /// may be undamaged.
     #[error("the key-value store failed on its disk: {0}")]
     Io(#[from] std::io::Error),
     /// A part of the store's files is damaged or missing. Opening the store again does not help.

@@ -1,8 +1,10 @@
 //! A node's storage engines: the chunk store and the Raft engine.
 //!
-//! The crate also defines the interfaces to the disk and to key-value stores, with their production implementations.
+//! The crate also defines the interfaces to the disk and to key-value stores, with their production
+//! implementations.
 //!
-//! Only this crate uses openraft and fjall. It does not depend on actors, so it can be tested and simulated without them.
+//! Only this crate uses openraft and fjall. It does not depend on actors, so it can be tested and
+//! simulated without them.
 
 pub mod audit;
 mod batcher;

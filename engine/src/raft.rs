@@ -1,11 +1,13 @@
-//! The Raft engine: the replicated log and state of the metadata cluster, based on the library openraft.
+//! The Raft engine: the replicated log and state of the metadata cluster, based on the library
+//! openraft.
 //!
-//! The engine owns the log, the metadata state, its snapshots, and the protocol between the members of the cluster. A
-//! [`RaftHandle`] writes commands, reads the state linearizably, and watches the leader. The engine's owner must
-//! also watch [`RaftHandle::failed`], because a failed engine does not recover.
+//! The engine owns the log, the metadata state, its snapshots, and the protocol between the members
+//! of the cluster. A [`RaftHandle`] writes commands, reads the state linearizably, and watches the
+//! leader. The engine's owner must also watch [`RaftHandle::failed`], because a failed engine does
+//! not recover.
 //!
-//! openraft's types are not used outside this module, on disk or between members, because they change with its
-//! releases. The modules `codec` and `wire` have their own encodings.
+//! openraft's types are not used outside this module, on disk or between members, because they
+//! change with its releases. The modules `codec` and `wire` have their own encodings.
 //!
 //! Deliberately absent: the meaning of commands (`dfs_core::meta`), permissions, and retries.
 
@@ -81,12 +83,13 @@ const LEASE_MS: u64 = 450;
 ///
 /// It includes the time that the member needs to write the whole state to its disk.
 const SNAPSHOT_MS: u64 = 30 * 60 * 1000;
-/// After a snapshot, the last `snapshot_entries / KEPT_PART` entries stay in the log, for members that are slightly
-/// behind.
+/// After a snapshot, the last `snapshot_entries / KEPT_PART` entries stay in the log, for members
+/// that are slightly behind.
 const KEPT_PART: u64 = 5;
 /// A new member that is at most `snapshot_entries / LAG_PART` entries behind counts as up to date.
 const LAG_PART: u64 = 2;
-/// Minimum number of entries that are purged from the log at a time, unless the log keeps fewer entries.
+/// Minimum number of entries that are purged from the log at a time, unless the log keeps fewer
+/// entries.
 const PURGED_ENTRIES: u64 = 256;
 /// Maximum number of entries in one append request. The log also limits their size in bytes.
 const APPEND_ENTRIES: u64 = 1_024;
@@ -95,7 +98,8 @@ const BACKOFF: &str = "100ms 200ms 400ms ...500ms";
 
 /// Arguments of [`RaftEngine::open`].
 pub struct OpenRaft<'w> {
-    /// The environment of the node: its source of randomness, and the scope that owns all tasks of the engine.
+    /// The environment of the node: its source of randomness, and the scope that owns all tasks of
+    /// the engine.
     pub world: &'w World,
     /// The id of this metadata node.
     pub node: NodeId,
@@ -111,7 +115,8 @@ pub struct OpenRaft<'w> {
     pub stores: Arc<dyn KeyValueStores>,
     /// Minimum number of log entries between two snapshots.
     ///
-    /// With a large state, the next snapshot also waits until the log has as many bytes as the state.
+    /// With a large state, the next snapshot also waits until the log has as many bytes as the
+    /// state.
     pub snapshot_entries: u64,
     /// The format levels of this build.
     pub levels: LevelRange,
@@ -131,15 +136,18 @@ pub enum RaftOpenError {
     #[error("a recovery of this node's metadata was interrupted; run `dfs-cli meta recover` again")]
     RecoveryInterrupted,
     /// The data directory belongs to another metadata node.
-    #[error("the data directory belongs to metadata node {found}; start it under that id, or use another directory")]
+    #[error(
+        "the data directory belongs to metadata node {found}; start it under that id, or use \
+         another directory"
+    )]
     OtherNode {
         /// The id of the node that the data directory belongs to.
         found: NodeId,
     },
     /// The Raft log is damaged or incomplete, and there is no leader to restore it from.
     #[error(
-        "the Raft log is damaged, or a part of it is missing, and the other metadata nodes have no leader; start them \
-         first, then this node again"
+        "the Raft log is damaged, or a part of it is missing, and the other metadata nodes have \
+         no leader; start them first, then this node again"
     )]
     LogDamaged,
     /// The entries of the Raft log cannot be applied to the state.
@@ -153,8 +161,12 @@ pub enum RaftOpenError {
 /// Why Raft stopped. The process must exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RaftFailure {
-    /// Applying a log entry panicked because of a bug. Every restart with the same build fails in the same way.
-    #[error("applying log entry {index} panicked; this build cannot go past it, so restarting does not help")]
+    /// Applying a log entry panicked because of a bug. Every restart with the same build fails in
+    /// the same way.
+    #[error(
+        "applying log entry {index} panicked; this build cannot go past it, so restarting does \
+         not help"
+    )]
     EntryPanicked {
         /// The index of the log entry.
         index: u64,
@@ -176,12 +188,14 @@ pub enum RaftFailure {
 impl RaftEngine {
     /// Opens this metadata node's log and state, and starts Raft.
     ///
-    /// A new node then waits until an existing cluster contacts it, or until [`RaftHandle::initialise`] creates a cluster.
+    /// A new node then waits until an existing cluster contacts it, or until
+    /// [`RaftHandle::initialise`] creates a cluster.
     ///
     /// # Errors
     /// [`RaftOpenError`] says what the operator has to do.
     pub async fn open(open: OpenRaft<'_>) -> Result<RaftHandle, RaftOpenError> {
-        let OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels } = open;
+        let OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels } =
+            open;
         let scope = world.scope.clone();
 
         let job_disk = disk.clone();
@@ -190,13 +204,19 @@ impl RaftEngine {
             return Err(RaftOpenError::RecoveryInterrupted);
         }
 
-        let machine = StateMachine::open(&scope, disk.clone(), stores, levels).await.map_err(RaftOpenError::Storage)?;
-        let (last_applied, membership) = machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
+        let machine = StateMachine::open(&scope, disk.clone(), stores, levels)
+            .await
+            .map_err(RaftOpenError::Storage)?;
+        let (last_applied, membership) =
+            machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
 
         let log_number = world.entropy.number();
-        let usable_log = match LogStore::open(&scope, node, disk.clone(), log_number, last_applied).await {
+        let usable_log = match LogStore::open(&scope, node, disk.clone(), log_number, last_applied)
+            .await
+        {
             Ok(mut log) => {
-                let last_purged = log.get_log_state().await.map_err(RaftOpenError::Storage)?.last_purged_log_id;
+                let last_purged =
+                    log.get_log_state().await.map_err(RaftOpenError::Storage)?.last_purged_log_id;
                 // The log is unusable if it has purged entries that the state has not applied.
                 if last_purged <= last_applied { Some(log) } else { None }
             }
@@ -208,12 +228,17 @@ impl RaftEngine {
             Some(log) => log,
             None => {
                 let introduction = Introduction::without_log(node, address);
-                let others = membership.nodes().filter(|(id, _)| id.node != node).map(|(_, member)| member.address);
+                let others = membership
+                    .nodes()
+                    .filter(|(id, _)| id.node != node)
+                    .map(|(_, member)| member.address);
                 let seed_addresses = peers.resolve(&seeds).await;
-                let others: Vec<SocketAddr> =
-                    others.chain(seed_addresses.into_iter().filter(|other| *other != address)).collect();
+                let others: Vec<SocketAddr> = others
+                    .chain(seed_addresses.into_iter().filter(|other| *other != address))
+                    .collect();
 
-                // Replace the log only if the other members have a leader, which shows that the cluster does not depend on it.
+                // Replace the log only if the other members have a leader, which shows that the
+                // cluster does not depend on it.
                 if !introductions::wait_for_leader(&peers, &introduction, &others).await {
                     return Err(RaftOpenError::LogDamaged);
                 }
@@ -221,16 +246,26 @@ impl RaftEngine {
             }
         };
 
-        let network = RaftNetwork { scope, peers, machine, addresses: Arc::default(), metrics: Arc::default() };
-        let config = Arc::new(config(snapshot_entries).map_err(|error| RaftOpenError::Start(Box::new(error)))?);
-        let local_member = LocalMember::start(config, network, log, disk, world.entropy.clone(), address).await?;
+        let network = RaftNetwork {
+            scope,
+            peers,
+            machine,
+            addresses: Arc::default(),
+            metrics: Arc::default(),
+        };
+        let config = Arc::new(
+            config(snapshot_entries).map_err(|error| RaftOpenError::Start(Box::new(error)))?,
+        );
+        let local_member =
+            LocalMember::start(config, network, log, disk, world.entropy.clone(), address).await?;
         Ok(RaftHandle::new(local_member, seeds, world.wall_clock.clone()))
     }
 }
 
 /// Creates the Raft directory if it does not exist, and makes its name durable.
 ///
-/// Otherwise a power failure could remove the directory, and the node would start with an empty state although its log was purged.
+/// Otherwise a power failure could remove the directory, and the node would start with an empty
+/// state although its log was purged.
 fn open_directory(disk: &dyn Disk) -> io::Result<()> {
     disk.create_directory(DIRECTORY)?;
     disk.sync_directory("")
@@ -248,8 +283,8 @@ fn config(snapshot_entries: u64) -> Result<Config, openraft::ConfigError> {
         enable_pre_vote: Some(true),
         // Our module `elections` starts elections, instead of openraft.
         enable_elect: false,
-        // If this were enabled, a leader that lost the end of its log would continue to lead after a restart, without
-        // an election.
+        // If this were enabled, a leader that lost the end of its log would continue to lead after
+        // a restart, without an election.
         enable_leader_restore: Some(false),
         install_snapshot_timeout: SNAPSHOT_MS,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
@@ -278,6 +313,9 @@ impl From<LogOpenError> for RaftOpenError {
 
 impl std::fmt::Debug for OpenRaft<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("OpenRaft").field("node", &self.node).field("address", &self.address).finish_non_exhaustive()
+        f.debug_struct("OpenRaft")
+            .field("node", &self.node)
+            .field("address", &self.address)
+            .finish_non_exhaustive()
     }
 }

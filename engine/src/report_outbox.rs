@@ -1,8 +1,8 @@
 //! The queue of a storage node's reports to the metadata leader.
 //!
-//! Transfers, the replicator and the chunk store add reports, and the `HeartbeatActor` sends them. The queue belongs to
-//! the node, so a restart of an actor loses no reports. The queue is only in memory: after a crash, the repair of the
-//! cluster detects what the lost reports contained.
+//! Transfers, the replicator and the chunk store add reports, and the `HeartbeatActor` sends them.
+//! The queue belongs to the node, so a restart of an actor loses no reports. The queue is only in
+//! memory: after a crash, the repair of the cluster detects what the lost reports contained.
 
 use dfs_core::id::{ChunkId, Epoch};
 use dfs_core::limit::{REPORTS_PER_HEARTBEAT_MAX, REPORTS_WAITING_MAX};
@@ -22,7 +22,8 @@ pub struct ReportOutbox(Arc<Shared>);
 struct Shared {
     /// The reports, oldest first.
     ///
-    /// A withdrawn report leaves `None` in its place, because a heartbeat in flight acknowledges reports by count.
+    /// A withdrawn report leaves `None` in its place, because a heartbeat in flight acknowledges
+    /// reports by count.
     reports: Mutex<VecDeque<Option<Report>>>,
     /// Signals that a report should be sent before the next regular heartbeat.
     urgent: Notify,
@@ -38,8 +39,8 @@ impl ReportOutbox {
             return false;
         }
 
-        // Send two kinds of reports at once. The leader may wait for a receipt before it orders more replicas, and a
-        // report of damage would be lost if this node crashed.
+        // Send two kinds of reports at once. The leader may wait for a receipt before it orders
+        // more replicas, and a report of damage would be lost if this node crashed.
         let is_urgent = matches!(report, Report::Receipt { .. } | Report::Damaged { .. });
         reports.push_back(Some(report));
         drop(reports);
@@ -75,7 +76,8 @@ impl ReportOutbox {
 
     /// Returns the oldest reports for the next heartbeat, and drops obsolete ones.
     ///
-    /// The returned reports stay queued until [`acknowledge`](Self::acknowledge). Only one task may call these two functions.
+    /// The returned reports stay queued until [`acknowledge`](Self::acknowledge). Only one task may
+    /// call these two functions.
     #[must_use]
     pub fn batch(&self, is_obsolete: impl Fn(&Report) -> bool) -> Vec<Report> {
         let mut batch = Vec::new();
@@ -140,13 +142,19 @@ mod tests {
         outbox.acknowledge(u32::try_from(batch.len()).unwrap());
         let rest = [REPORTS_PER_HEARTBEAT_MAX, REPORTS_PER_HEARTBEAT_MAX + 1, 9999].map(report);
         assert_eq!(outbox.batch(|_| false), rest);
-        assert_eq!(outbox.batch(|other| *other == rest[0]), rest[1..], "an obsolete report is not sent");
+        assert_eq!(
+            outbox.batch(|other| *other == rest[0]),
+            rest[1..],
+            "an obsolete report is not sent"
+        );
     }
 
     #[test]
     fn a_withdrawn_report_is_not_sent_and_shifts_no_acknowledgement() {
         let Report::Damaged { chunk, epoch } = report(1) else { unreachable!() };
-        for (acknowledged_count, remaining_reports) in [(0, vec![report(2), report(3)]), (2, vec![report(3)])] {
+        for (acknowledged_count, remaining_reports) in
+            [(0, vec![report(2), report(3)]), (2, vec![report(3)])]
+        {
             let outbox = ReportOutbox::default();
             assert!(outbox.add(Receipt::of_missing(chunk, epoch).into()) && outbox.add(report(2)));
             assert_eq!(outbox.batch(|_| false).len(), 2);

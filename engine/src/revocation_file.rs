@@ -1,7 +1,7 @@
 //! The file in which a storage node keeps the revocation list.
 //!
-//! The file contains a CRC32C (little-endian) of the rest, a version byte, and the signed pages encoded with postcard. It is always replaced as a whole.
-//! All functions block the thread.
+//! The file contains a CRC32C (little-endian) of the rest, a version byte, and the signed pages
+//! encoded with postcard. It is always replaced as a whole. All functions block the thread.
 
 use crate::disk::Disk;
 use dfs_core::checksum::crc32c;
@@ -70,7 +70,8 @@ mod tests {
         assert_eq!(load(&disk).unwrap(), []);
 
         let signature = CertifiedSignature { chain: vec![vec![1]], bytes: vec![2] };
-        let pages = [SignedRevocations { entries: vec![Revoked::User("bob".to_owned())], signature }];
+        let pages =
+            [SignedRevocations { entries: vec![Revoked::User("bob".to_owned())], signature }];
         save(&disk, &pages).unwrap();
         assert_eq!(load(&disk).unwrap(), pages);
 

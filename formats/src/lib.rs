@@ -2,8 +2,9 @@
 //!
 //! Only tests depend on this crate. `formats/README.md` explains the stored files.
 //!
-//! A test adds its messages and records to a [`Catalog`], and calls [`Catalog::check`]. The catalog makes a sample of each type,
-//! and lists the fields and variants of all types in it. The tests are next to their encoders, most of which are private.
+//! A test adds its messages and records to a [`Catalog`], and calls [`Catalog::check`]. The catalog
+//! makes a sample of each type, and lists the fields and variants of all types in it. The tests are
+//! next to their encoders, most of which are private.
 
 mod release;
 mod sampler;
@@ -82,7 +83,10 @@ impl Catalog {
 
     /// Adds a line with the shape of a sample and its bytes.
     pub fn encoded<T>(&mut self, name: impl Display, sample: &Sample<T>, bytes: &[u8]) {
-        self.text(format!("{name} {}", sample.variant), format!("{} {}", sample.shape, hexadecimal(bytes)));
+        self.text(
+            format!("{name} {}", sample.variant),
+            format!("{} {}", sample.shape, hexadecimal(bytes)),
+        );
     }
 
     /// Adds the postcard encoding of a sample of `T`.
@@ -120,7 +124,8 @@ impl Catalog {
 
     /// Adds all types that a sample can contain, by trying every variant of every enum in it.
     ///
-    /// `trace_of` generates a sample with the given choice of variants. It is a function pointer, so that this method is not compiled again for each of hundreds of types.
+    /// `trace_of` generates a sample with the given choice of variants. It is a function pointer,
+    /// so that this method is not compiled again for each of hundreds of types.
     fn add_types(&mut self, trace_of: fn(&Rules, &[u32]) -> Trace) {
         let mut pending = vec![Vec::new()];
 
@@ -135,7 +140,8 @@ impl Catalog {
 
                 // Queue one sample per variant. Each repeats the choices that led to this enum.
                 for (number, _) in &sampled_enum.variants {
-                    let earlier_choices = trace.enums[..index].iter().map(|earlier_enum| earlier_enum.chosen);
+                    let earlier_choices =
+                        trace.enums[..index].iter().map(|earlier_enum| earlier_enum.chosen);
                     pending.push(earlier_choices.chain([*number]).collect());
                 }
             }
@@ -153,13 +159,16 @@ impl Catalog {
         let Some(first_enum) = trace.enums.first() else { return vec![sample] };
 
         let variants = first_enum.variants.iter();
-        variants.map(|&(number, variant)| Sample { variant, ..Sampler::run(&self.rules, &[number]).0 }).collect()
+        variants
+            .map(|&(number, variant)| Sample { variant, ..Sampler::run(&self.rules, &[number]).0 })
+            .collect()
     }
 
     /// Returns the names of the lines that are missing or different in `other`.
     #[must_use]
     pub fn changed_from(&self, other: &Catalog) -> Vec<String> {
-        let changed_lines = self.lines.iter().filter(|(name, text)| other.lines.get(*name) != Some(text));
+        let changed_lines =
+            self.lines.iter().filter(|(name, text)| other.lines.get(*name) != Some(text));
         changed_lines.map(|(name, _)| name.clone()).collect()
     }
 
@@ -174,7 +183,10 @@ impl Catalog {
 
     /// Asserts that the catalog covers every `Deserialize` type under `path`, apart from `except`.
     pub fn require_types(&self, path: &Path, except: &[&str]) {
-        let names = self.lines.keys().filter_map(|name| name.strip_prefix("type ")?.split(['<', ':', ' ']).next());
+        let names = self
+            .lines
+            .keys()
+            .filter_map(|name| name.strip_prefix("type ")?.split(['<', ':', ' ']).next());
         let known_types: BTreeSet<&str> = names.chain(except.iter().copied()).collect();
 
         let mut missing_types = declared_types(path);
@@ -206,7 +218,9 @@ fn declared_types(path: &Path) -> Vec<String> {
         return Vec::new();
     }
     if let Ok(entries) = fs::read_dir(path) {
-        return entries.flat_map(|entry| declared_types(&entry.expect("an entry").path())).collect();
+        return entries
+            .flat_map(|entry| declared_types(&entry.expect("an entry").path()))
+            .collect();
     }
 
     let source = fs::read_to_string(path).expect("a source file");

@@ -1,6 +1,7 @@
 //! Reads and writes the recorded formats in `formats/releases`.
 //!
-//! Each release has a directory. Its text files contain only the lines that were new in that release.
+//! Each release has a directory. Its text files contain only the lines that were new in that
+//! release.
 
 use crate::Lines;
 use std::fs;
@@ -8,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The advice to print if a recorded line was changed or removed.
-const CHANGED: &str = "A released format never changes. Keep it, and add a new version or row: see formats/README.md.";
+const CHANGED: &str = "A released format never changes. Keep it, and add a new version or row: \
+                       see formats/README.md.";
 /// The advice to print if lines were only added.
 const NEW: &str = "To store new encodings, run `scripts/record-formats unreleased`.";
 
@@ -36,7 +38,11 @@ pub fn directory_to_write() -> Option<PathBuf> {
 /// Reads and decompresses a gzip file.
 #[must_use]
 pub fn read_compressed(path: &Path) -> Vec<u8> {
-    let output = Command::new("gzip").args(["--decompress", "--stdout"]).arg(path).output().expect("gzip runs");
+    let output = Command::new("gzip")
+        .args(["--decompress", "--stdout"])
+        .arg(path)
+        .output()
+        .expect("gzip runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     output.stdout
 }
@@ -46,7 +52,10 @@ pub fn write_compressed(path: &Path, content: &[u8]) {
     let uncompressed_path = path.with_extension("");
     fs::write(&uncompressed_path, content).expect("the file is writable");
 
-    let status = Command::new("gzip").args(["--best", "--force", "--no-name"]).arg(uncompressed_path).status();
+    let status = Command::new("gzip")
+        .args(["--best", "--force", "--no-name"])
+        .arg(uncompressed_path)
+        .status();
     assert!(status.expect("gzip runs").success());
 }
 
@@ -65,8 +74,10 @@ pub(crate) enum NewLines {
 pub(crate) fn check(file: &str, current_lines: &Lines, new_lines: NewLines) {
     if let Some(directory) = directory_to_write() {
         let recorded_lines = read(file);
-        let additions = current_lines.iter().filter(|(name, _)| !recorded_lines.contains_key(*name));
-        let lines: Vec<String> = additions.map(|(name, text)| format!("{name} = {text}\n")).collect();
+        let additions =
+            current_lines.iter().filter(|(name, _)| !recorded_lines.contains_key(*name));
+        let lines: Vec<String> =
+            additions.map(|(name, text)| format!("{name} = {text}\n")).collect();
         if !lines.is_empty() {
             fs::write(directory.join(file), lines.concat()).expect("the file is writable");
         }
@@ -79,7 +90,11 @@ pub(crate) fn check(file: &str, current_lines: &Lines, new_lines: NewLines) {
     }
 
     let differences = differences(&recorded_lines, &current_lines);
-    assert!(differences.is_empty(), "this build differs from formats/releases/*/{file}:\n{}", differences.join("\n"));
+    assert!(
+        differences.is_empty(),
+        "this build differs from formats/releases/*/{file}:\n{}",
+        differences.join("\n")
+    );
 }
 
 /// Reads `file` from every release that has it, and merges the lines.
@@ -89,7 +104,11 @@ fn read(file: &str) -> Lines {
     for path in releases().iter().map(|release| release.join(file)).filter(|path| path.exists()) {
         for line in fs::read_to_string(&path).expect("the file is readable").lines() {
             let (name, text) = line.split_once(" = ").expect("a line is NAME = TEXT");
-            assert!(lines.insert(name.to_owned(), text.to_owned()).is_none(), "{} repeats {name}", path.display());
+            assert!(
+                lines.insert(name.to_owned(), text.to_owned()).is_none(),
+                "{} repeats {name}",
+                path.display()
+            );
         }
     }
 
@@ -103,15 +122,21 @@ pub(crate) fn differences(recorded_lines: &Lines, current_lines: &Lines) -> Vec<
     for (name, old) in recorded_lines {
         match current_lines.get(name) {
             None => messages.push(format!("removed: {name}")),
-            Some(new) if new != old => messages.push(format!("changed: {name}\n    from {old}\n    to   {new}")),
+            Some(new) if new != old => {
+                messages.push(format!("changed: {name}\n    from {old}\n    to   {new}"))
+            }
             Some(_) => {}
         }
     }
 
-    // Choose the advice before listing the new lines, because only changes and removals break a format.
+    // Choose the advice before listing the new lines, because only changes and removals break a
+    // format.
     let advice = if messages.is_empty() { NEW } else { CHANGED };
     messages.extend(
-        current_lines.keys().filter(|name| !recorded_lines.contains_key(*name)).map(|name| format!("new: {name}")),
+        current_lines
+            .keys()
+            .filter(|name| !recorded_lines.contains_key(*name))
+            .map(|name| format!("new: {name}")),
     );
     if !messages.is_empty() {
         messages.push(advice.to_owned());

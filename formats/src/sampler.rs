@@ -1,11 +1,14 @@
 //! A deserializer that generates a value, and records the fields and variants of its type.
 //!
-//! Numbers and texts come from a counter, so neighbouring fields differ. The stored samples depend on these values: do not change them.
+//! Numbers and texts come from a counter, so neighbouring fields differ. The stored samples depend
+//! on these values: do not change them.
 
 use crate::{Sample, encode};
 use postcard::Error;
 use serde::de::value::U32Deserializer;
-use serde::de::{DeserializeOwned, DeserializeSeed, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor};
+use serde::de::{
+    DeserializeOwned, DeserializeSeed, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
+};
 use serde::{Deserializer, Serialize};
 use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,8 +68,12 @@ pub struct Sampler<'r> {
 
 impl<'r> Sampler<'r> {
     /// Generates a sample, and asserts that it survives a round trip through postcard.
-    pub fn run<T: Serialize + DeserializeOwned>(rules: &'r Rules, choices: &'r [u32]) -> (Sample<T>, Trace) {
-        let mut sampler = Sampler { rules, choices, counter: 0, shapes: Vec::new(), trace: Trace::default() };
+    pub fn run<T: Serialize + DeserializeOwned>(
+        rules: &'r Rules,
+        choices: &'r [u32],
+    ) -> (Sample<T>, Trace) {
+        let mut sampler =
+            Sampler { rules, choices, counter: 0, shapes: Vec::new(), trace: Trace::default() };
         let name = type_name::<T>();
         let Ok(value) = T::deserialize(&mut sampler) else {
             panic!("{name} refuses its sample after {:?}", sampler.shapes)
@@ -90,7 +97,8 @@ impl<'r> Sampler<'r> {
         self.shapes.pop().expect("each value has a shape")
     }
 
-    /// Replaces the top `count` shapes with one: a comma-separated list between `prefix` and `suffix`.
+    /// Replaces the top `count` shapes with one: a comma-separated list between `prefix` and
+    /// `suffix`.
     fn wrap(&mut self, prefix: &str, count: usize, suffix: &str) {
         let parts = self.shapes.split_off(self.shapes.len() - count);
         self.shapes.push(format!("{prefix}{}{suffix}", parts.join(", ")));
@@ -113,13 +121,15 @@ impl<'r> Sampler<'r> {
     fn join_fields(&mut self, fields: Names) {
         let shapes = self.shapes.split_off(self.shapes.len() - fields.len());
         let present_fields = fields.iter().zip(shapes).filter(|(_, shape)| shape != ABSENT_FIELD);
-        let parts: Vec<String> = present_fields.map(|(field, shape)| format!("{field}: {shape}")).collect();
+        let parts: Vec<String> =
+            present_fields.map(|(field, shape)| format!("{field}: {shape}")).collect();
         self.shapes.push(format!("{{{}}}", parts.join(", ")));
     }
 
     /// Records the top shape as the definition of the type `name`, and replaces it with that name.
     fn define(&mut self, name: &str, rust_name: &str) {
-        // Leave ranges inline. Serde does not reveal their type parameter, so different ranges would get the same name.
+        // Leave ranges inline. Serde does not reveal their type parameter, so different ranges
+        // would get the same name.
         if ["Range", "RangeInclusive"].contains(&name) {
             return;
         }
@@ -133,7 +143,8 @@ impl<'r> Sampler<'r> {
     /// Chooses a variant of the enum `name`, records the choice, and returns the variant's number.
     fn choose(&mut self, name: &str, variants: Names) -> u32 {
         let mut variants: Vec<_> = (0_u32..).zip(variants.iter().copied()).collect();
-        variants.retain(|(_, variant)| !self.rules.left_out.contains(&format!("{name}::{variant}")));
+        variants
+            .retain(|(_, variant)| !self.rules.left_out.contains(&format!("{name}::{variant}")));
 
         let chosen = self.choices.get(self.trace.enums.len()).copied().unwrap_or(variants[0].0);
         self.trace.enums.push(FoundEnum { name: name.to_owned(), variants, chosen });
@@ -143,7 +154,9 @@ impl<'r> Sampler<'r> {
     /// Records the top shape as a variant's definition, and replaces it with the enum's name.
     fn define_variant(&mut self, name: String, variants: Names, chosen: u32) {
         let shape = self.pop();
-        self.trace.types.push((format!("{name}::{}", variants[chosen as usize]), format!("#{chosen} {shape}")));
+        self.trace
+            .types
+            .push((format!("{name}::{}", variants[chosen as usize]), format!("#{chosen} {shape}")));
         self.shapes.push(name);
     }
 }
@@ -174,7 +187,8 @@ macro_rules! values {
 impl<'r> Deserializer<'r> for &mut Sampler<'r> {
     type Error = Error;
 
-    // The offsets make wide integers encode as several bytes. The numbers and texts are chosen to be valid as chunk sizes, modes, names and secrets.
+    // The offsets make wide integers encode as several bytes. The numbers and texts are chosen to
+    // be valid as chunk sizes, modes, names and secrets.
     values! {
         deserialize_bool visit_bool "bool" |count| count % 2 == 1;
         deserialize_u8 visit_u8 "u8" |count| count;
@@ -234,13 +248,21 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         Ok(value)
     }
 
-    fn deserialize_tuple<V: Visitor<'r>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_tuple<V: Visitor<'r>>(
+        self,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         let value = visitor.visit_seq(Items { sampler: self, remaining_count: length })?;
         self.join_tuple(length);
         Ok(value)
     }
 
-    fn deserialize_unit_struct<V: Visitor<'r>>(self, name: &str, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_unit_struct<V: Visitor<'r>>(
+        self,
+        name: &str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         if name == ABSENT_FIELD {
             self.shapes.push(name.to_owned());
             return visitor.visit_unit();
@@ -251,7 +273,11 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         Ok(value)
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'r>>(self, name: &str, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_newtype_struct<V: Visitor<'r>>(
+        self,
+        name: &str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         let value = visitor.visit_newtype_struct(&mut *self)?;
         self.define(name, type_name::<V::Value>());
         Ok(value)
@@ -268,13 +294,23 @@ impl<'r> Deserializer<'r> for &mut Sampler<'r> {
         Ok(value)
     }
 
-    fn deserialize_struct<V: Visitor<'r>>(self, name: &str, fields: Names, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_struct<V: Visitor<'r>>(
+        self,
+        name: &str,
+        fields: Names,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         let value = self.struct_variant(fields, visitor)?;
         self.define(name, type_name::<V::Value>());
         Ok(value)
     }
 
-    fn deserialize_enum<V: Visitor<'r>>(self, name: &str, variants: Names, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_enum<V: Visitor<'r>>(
+        self,
+        name: &str,
+        variants: Names,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         let name = with_parameters(name, type_name::<V::Value>());
         let chosen = self.choose(&name, variants);
         let value = visitor.visit_enum(&mut *self)?;
@@ -325,7 +361,10 @@ struct Items<'s, 'r> {
 impl<'r> SeqAccess<'r> for Items<'_, 'r> {
     type Error = Error;
 
-    fn next_element_seed<S: DeserializeSeed<'r>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+    fn next_element_seed<S: DeserializeSeed<'r>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Error> {
         if self.remaining_count == 0 {
             return Ok(None);
         }
@@ -338,7 +377,10 @@ impl<'r> SeqAccess<'r> for Items<'_, 'r> {
 impl<'r> MapAccess<'r> for Items<'_, 'r> {
     type Error = Error;
 
-    fn next_key_seed<S: DeserializeSeed<'r>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+    fn next_key_seed<S: DeserializeSeed<'r>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Error> {
         self.next_element_seed(seed)
     }
 

@@ -36,6 +36,9 @@ fn a_field_that_is_swapped_widened_added_or_removed_is_a_change() {
 #[test]
 fn only_a_variant_at_the_end_leaves_the_stored_lines_unchanged() {
     assert_eq!(differences(&lines!(A, B { x: u32, y: u32 }, C)), ["new: type Inner::C"]);
-    assert_eq!(differences(&lines!(A, C, B { x: u32, y: u32 })), ["changed: type Inner::B", "new: type Inner::C"]);
+    assert_eq!(
+        differences(&lines!(A, C, B { x: u32, y: u32 })),
+        ["changed: type Inner::B", "new: type Inner::C"]
+    );
     assert_eq!(differences(&lines!(A)), ["removed: type Inner::B"]);
 }

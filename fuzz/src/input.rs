@@ -76,7 +76,8 @@ impl<'b> Input<'b> {
 
     /// Consumes the input, except for the next `kept_bytes`, to generate a plausible message.
     ///
-    /// The result is mostly zeros and ones, which postcard accepts as tags, flags and lengths. Two positions get [`WORD`], because names and secrets must be text.
+    /// The result is mostly zeros and ones, which postcard accepts as tags, flags and lengths. Two
+    /// positions get [`WORD`], because names and secrets must be text.
     pub(crate) fn take_small_bytes_after(&mut self, kept_bytes: usize) -> Vec<u8> {
         // The higher this threshold, the more bytes can be larger than 1.
         let threshold = self.byte() / 2;

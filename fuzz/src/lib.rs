@@ -1,10 +1,12 @@
 //! Runs fuzz targets: tests that give hostile bytes to a decoder. Only tests depend on this crate.
 //!
-//! Random bytes never pass a checksum. So a [`Target`] begins with a valid encoding, changes it as its [`Input`] says, and
-//! computes the checksums again. The decoder must refuse the result or return something usable, and must not panic.
+//! Random bytes never pass a checksum. So a [`Target`] begins with a valid encoding, changes it as
+//! its [`Input`] says, and computes the checksums again. The decoder must refuse the result or
+//! return something usable, and must not panic.
 //!
-//! The targets are next to their decoders, most of which are private. Their names end with `_fuzzing`. In `cargo test`, each gets
-//! the same inputs every time. `scripts/fuzz` runs them with new inputs from libFuzzer.
+//! The targets are next to their decoders, most of which are private. Their names end with
+//! `_fuzzing`. In `cargo test`, each gets the same inputs every time. `scripts/fuzz` runs them with
+//! new inputs from libFuzzer.
 
 mod input;
 
@@ -37,10 +39,13 @@ pub type Target = fn(&mut Input<'_>) -> bool;
 macro_rules! run {
     ($target:expr) => {{
         let target: $crate::Target = $target;
-        // Run zero iterations, because bolero's own inputs have no fixed seed. Under `scripts/fuzz`, libFuzzer takes over here.
-        $crate::bolero::check!().with_iterations(0).with_max_len($crate::INPUT_BYTES_MAX).for_each(|bytes: &[u8]| {
-            target(&mut $crate::Input::new(bytes));
-        });
+        // Run zero iterations, because bolero's own inputs have no fixed seed. Under
+        // `scripts/fuzz`, libFuzzer takes over here.
+        $crate::bolero::check!().with_iterations(0).with_max_len($crate::INPUT_BYTES_MAX).for_each(
+            |bytes: &[u8]| {
+                target(&mut $crate::Input::new(bytes));
+            },
+        );
         $crate::run_fixed_inputs(target);
     }};
 }
@@ -58,7 +63,8 @@ fn fixed_inputs(count: usize) -> impl Iterator<Item = [u8; INPUT_BYTES_MAX]> {
 /// Runs a target with the inputs of an ordinary test run.
 ///
 /// # Panics
-/// Panics if the decoder accepts or refuses almost all mutated encodings. This catches a target that tests nothing, for example because it no longer gets past a checksum.
+/// Panics if the decoder accepts or refuses almost all mutated encodings. This catches a target
+/// that tests nothing, for example because it no longer gets past a checksum.
 pub fn run_fixed_inputs(target: Target) {
     let mut accepted_count = 0;
     let mut refused_count = 0;
@@ -77,7 +83,9 @@ pub fn run_fixed_inputs(target: Target) {
         }
     }
 
-    let counts = format!("of the changed encodings, {accepted_count} were accepted and {refused_count} refused");
+    let counts = format!(
+        "of the changed encodings, {accepted_count} were accepted and {refused_count} refused"
+    );
     assert!(accepted_count.min(refused_count) >= FIXED_INPUTS / 100, "{counts}");
     println!("{counts}");
 }
@@ -109,7 +117,12 @@ pub fn message<T: Serialize + DeserializeOwned, E>(
 
     let encode = |value: &T| postcard::to_stdvec(value).expect("a decoded value can be encoded");
     let encoded = encode(&value);
-    assert_eq!(decode(&encoded).ok().as_ref().map(encode), Some(encoded), "{}", std::any::type_name::<T>());
+    assert_eq!(
+        decode(&encoded).ok().as_ref().map(encode),
+        Some(encoded),
+        "{}",
+        std::any::type_name::<T>()
+    );
 
     Some(value)
 }

@@ -63,7 +63,12 @@ impl AccessRecord {
     }
 
     /// Records the response's status and error code, and the number of body bytes received.
-    pub(crate) fn respond(&mut self, status: StatusCode, error_code: Option<String>, received_bytes: u64) {
+    pub(crate) fn respond(
+        &mut self,
+        status: StatusCode,
+        error_code: Option<String>,
+        received_bytes: u64,
+    ) {
         self.status = status.as_u16();
         self.error_code = error_code;
         self.received_bytes = received_bytes;
@@ -77,7 +82,13 @@ impl Drop for AccessRecord {
         let duration = self.started_at.elapsed();
 
         let operation_label = operation.unwrap_or("None");
-        self.gateway.metrics.count(operation_label, self.status, duration, self.received_bytes, self.sent_bytes);
+        self.gateway.metrics.count(
+            operation_label,
+            self.status,
+            duration,
+            self.received_bytes,
+            self.sent_bytes,
+        );
 
         tracing::info!(
             target: ACCESS_TARGET,
@@ -122,10 +133,15 @@ impl Body for LoggedBody {
     type Data = Bytes;
     type Error = StdError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, StdError>>> {
         let next = ready!(Pin::new(&mut self.body).poll_frame(cx));
         match (&mut self.record, &next) {
-            (Some(record), Some(Ok(frame))) => record.sent_bytes += frame.data_ref().map_or(0, Bytes::len) as u64,
+            (Some(record), Some(Ok(frame))) => {
+                record.sent_bytes += frame.data_ref().map_or(0, Bytes::len) as u64
+            }
             (Some(record), Some(Err(_))) => record.error_code = Some("ReadFailed".to_owned()),
             _ => {}
         }

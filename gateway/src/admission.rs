@@ -1,6 +1,7 @@
 //! Decides whether a request may run, and as which user.
 //!
-//! s3s calls this module twice: to get the secret of the access key, and again after it has verified the signature.
+//! s3s calls this module twice: to get the secret of the access key, and again after it has
+//! verified the signature.
 
 use crate::api::{Operation, Payload};
 use crate::body::ExpectedDigests;
@@ -72,7 +73,8 @@ impl Admission {
 #[async_trait::async_trait]
 impl S3Auth for Admission {
     async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
-        let id: AccessKeyId = id.parse().map_err(|cause| s3_error!(InvalidAccessKeyId, "{cause}"))?;
+        let id: AccessKeyId =
+            id.parse().map_err(|cause| s3_error!(InvalidAccessKeyId, "{cause}"))?;
 
         let keys = &self.server.gateway.keys;
         let (key, is_cached) = match keys.get(&self.server.client, &id).await {
@@ -81,7 +83,8 @@ impl S3Auth for Admission {
         };
 
         let secret = key.secret.reveal().into();
-        *self.record.lock() = AdmissionRecord { key: Some(key), is_cached, ..AdmissionRecord::default() };
+        *self.record.lock() =
+            AdmissionRecord { key: Some(key), is_cached, ..AdmissionRecord::default() };
         Ok(secret)
     }
 }
@@ -135,7 +138,8 @@ impl S3Access for Admission {
             form.apply(&self.input, input)?;
         }
 
-        // Replace the headers with the matching form fields. PutObject looks for the file's digests in the headers, but the HTTP headers describe the whole form.
+        // Replace the headers with the matching form fields. PutObject looks for the file's digests
+        // in the headers, but the HTTP headers describe the whole form.
         request.headers.clear();
         let header_fields = [
             ("content-md5", &input.content_md5),
@@ -148,7 +152,8 @@ impl S3Access for Admission {
         ];
         for (name, field) in header_fields {
             if let Some(field) = field {
-                let value = HeaderValue::try_from(field).map_err(|_| s3_error!(InvalidArgument, "{name} is malformed"));
+                let value = HeaderValue::try_from(field)
+                    .map_err(|_| s3_error!(InvalidArgument, "{name} is malformed"));
                 request.headers.insert(name, value?);
             }
         }
@@ -164,7 +169,9 @@ async fn check_owners(context: &Context, bucket: &str, headers: &HeaderMap) -> S
     }
 
     if let Some(expected) = headers.get("x-amz-source-expected-bucket-owner") {
-        let source = headers.get("x-amz-copy-source").and_then(|source| CopySource::parse(source.to_str().ok()?).ok());
+        let source = headers
+            .get("x-amz-copy-source")
+            .and_then(|source| CopySource::parse(source.to_str().ok()?).ok());
         let Some(CopySource::Bucket { bucket, .. }) = source else {
             return Err(s3_error!(InvalidArgument, "x-amz-copy-source names no bucket"));
         };

@@ -1,6 +1,8 @@
 //! The supported S3 operations, each with its query parameters, headers and XML elements.
 //!
-//! s3s treats a request with an unknown query as a plain PUT or DELETE, and ignores unknown headers and elements. So a modifying request runs only if [`list`] contains all of its parameters, headers and XML elements. A read request is refused if it asks for an unknown subresource.
+//! s3s treats a request with an unknown query as a plain PUT or DELETE, and ignores unknown headers
+//! and elements. So a modifying request runs only if [`list`] contains all of its parameters,
+//! headers and XML elements. A read request is refused if it asks for an unknown subresource.
 //!
 //! Deliberately absent: validation of values, which each operation does itself.
 
@@ -12,7 +14,10 @@ pub(crate) use xml::{Element, XmlDocument};
 
 use crate::guard::{Query, SIGNATURE_PARAMETERS, VERSION_2_PARAMETERS};
 use http::HeaderMap;
-use list::{GUARDED_HEADERS, HARMLESS_HEADERS, HARMLESS_PARAMETERS, OPERATIONS, PROTOCOL_HEADERS, SIGNED_FORM_FIELDS};
+use list::{
+    GUARDED_HEADERS, HARMLESS_HEADERS, HARMLESS_PARAMETERS, OPERATIONS, PROTOCOL_HEADERS,
+    SIGNED_FORM_FIELDS,
+};
 use s3s::dto::StorageClass;
 use s3s::{S3Error, S3Result, s3_error};
 
@@ -59,12 +64,21 @@ pub(crate) enum Payload {
 
 impl Operation {
     /// Looks up an operation, and checks that it supports the request's query and headers.
-    pub(crate) fn of(name: &str, query: &Query, headers: &HeaderMap) -> S3Result<&'static Operation> {
+    pub(crate) fn of(
+        name: &str,
+        query: &Query,
+        headers: &HeaderMap,
+    ) -> S3Result<&'static Operation> {
         let operation = Operation::named(name)?;
 
-        if let Some((name, _)) = query.pairs().find(|(name, value)| !operation.allows_parameter(name, value, query)) {
+        if let Some((name, _)) =
+            query.pairs().find(|(name, value)| !operation.allows_parameter(name, value, query))
+        {
             let name = name.escape_default();
-            return Err(s3_error!(NotImplemented, "the query parameter {name} is not supported in this request"));
+            return Err(s3_error!(
+                NotImplemented,
+                "the query parameter {name} is not supported in this request"
+            ));
         }
         for (name, value) in headers {
             operation.check_header(name.as_str(), value.as_bytes())?;
@@ -100,13 +114,14 @@ impl Operation {
     fn allows_parameter(&self, name: &str, value: &str, query: &Query) -> bool {
         let is_listed = self.parameters.contains(&name) || HARMLESS_PARAMETERS.contains(&name);
 
-        // Allow signature parameters, and the parameters of a presigned URL that stand for headers. The guard has copied the latter into the headers, where they are checked.
+        // Allow signature parameters, and the parameters of a presigned URL that stand for headers.
+        // The guard has copied the latter into the headers, where they are checked.
         let header = name.to_ascii_lowercase();
         let is_presigned_parameter = header.starts_with("x-amz-")
             || PRESIGNED_HEADERS.contains(&header.as_str())
             || VERSION_2_PARAMETERS.contains(&name);
-        let is_header =
-            SIGNATURE_PARAMETERS.contains(&header.as_str()) || (query.is_presigned() && is_presigned_parameter);
+        let is_header = SIGNATURE_PARAMETERS.contains(&header.as_str())
+            || (query.is_presigned() && is_presigned_parameter);
 
         match self.effect {
             Effect::Reads => is_listed || is_header || !is_subresource(name, value),
@@ -116,12 +131,20 @@ impl Operation {
 
     fn allows_header(&self, name: &str) -> bool {
         match self.effect {
-            // Refuse encryption headers: a client that sends a key believes that the object is encrypted.
+            // Refuse encryption headers: a client that sends a key believes that the object is
+            // encrypted.
             Effect::Reads => !name.starts_with("x-amz-server-side-encryption"),
-            Effect::Changes { .. } if !name.starts_with("x-amz-") && !GUARDED_HEADERS.contains(&name) => true,
+            Effect::Changes { .. }
+                if !name.starts_with("x-amz-") && !GUARDED_HEADERS.contains(&name) =>
+            {
+                true
+            }
             Effect::Changes { headers, .. } => {
-                let mut patterns = headers.iter().chain([&PROTOCOL_HEADERS, &HARMLESS_HEADERS]).copied().flatten();
-                patterns.any(|pattern| *pattern == name || (pattern.ends_with('-') && name.starts_with(pattern)))
+                let mut patterns =
+                    headers.iter().chain([&PROTOCOL_HEADERS, &HARMLESS_HEADERS]).copied().flatten();
+                patterns.any(|pattern| {
+                    *pattern == name || (pattern.ends_with('-') && name.starts_with(pattern))
+                })
             }
         }
     }
@@ -132,7 +155,8 @@ impl Operation {
             return Err(self.unsupported(name));
         }
 
-        // Refuse values that s3s would misread: it ignores an empty condition, and ends a number at the first non-digit.
+        // Refuse values that s3s would misread: it ignores an empty condition, and ends a number at
+        // the first non-digit.
         let is_unreadable = match name {
             "if-match" | "if-none-match" => value.trim_ascii().is_empty(),
             "x-amz-if-match-size" => value.is_empty() || !value.iter().all(u8::is_ascii_digit),
@@ -143,7 +167,8 @@ impl Operation {
         }
 
         // Accept `REDUCED_REDUNDANCY` too. Such an object gets more redundancy than it asks for.
-        let classes = ["", StorageClass::STANDARD, StorageClass::REDUCED_REDUNDANCY].map(str::as_bytes);
+        let classes =
+            ["", StorageClass::STANDARD, StorageClass::REDUCED_REDUNDANCY].map(str::as_bytes);
         if name == "x-amz-storage-class" && !classes.contains(&value) {
             return Err(s3_error!(InvalidStorageClass, "the only storage class is STANDARD"));
         }
@@ -158,9 +183,11 @@ impl Operation {
 
 /// Returns true if a query parameter looks like a subresource, such as `?annotation`.
 ///
-/// A subresource is a word without a value. Cache-busting parameters such as `?v=3` or `?1700000000` do not match.
+/// A subresource is a word without a value. Cache-busting parameters such as `?v=3` or
+/// `?1700000000` do not match.
 fn is_subresource(name: &str, value: &str) -> bool {
-    let is_word = name.len() > 1 && name.chars().all(|character| character.is_ascii_alphabetic() || character == '-');
+    let is_word = name.len() > 1
+        && name.chars().all(|character| character.is_ascii_alphabetic() || character == '-');
     value.is_empty() && is_word && !list::LISTING_PARAMETERS.contains(&name)
 }
 

@@ -1,6 +1,8 @@
 //! Streams the bytes of objects in requests and responses.
 //!
-//! A [`RequestBody`] becomes the source of an upload. The source holds back its last bytes until it has verified the length and every digest in the request. So a truncated or damaged body is never committed.
+//! A [`RequestBody`] becomes the source of an upload. The source holds back its last bytes until it
+//! has verified the length and every digest in the request. So a truncated or damaged body is never
+//! committed.
 
 mod digest;
 mod response;
@@ -58,8 +60,10 @@ impl RequestBody {
         }
 
         // If s3s got the request twice, the trailers belong to the first pass.
-        let trailers =
-            request.trailing_headers.clone().or_else(|| request.extensions.get::<CheckedTrailers>()?.0.clone());
+        let trailers = request
+            .trailing_headers
+            .clone()
+            .or_else(|| request.extensions.get::<CheckedTrailers>()?.0.clone());
 
         let receiver = BodyReceiver {
             scope: context.world().scope.clone(),
@@ -77,8 +81,13 @@ impl RequestBody {
 
     /// Reserves memory, and calls `upload` with the bucket's directory and the body.
     ///
-    /// A small body is buffered, so the upload can be retried if the cached directory is stale. A large body can be read only once, so the bucket is looked up on the leader first.
-    pub(crate) async fn store<T, F>(self, bucket: &str, upload: impl Fn(InodeId, BodySource) -> F) -> S3Result<T>
+    /// A small body is buffered, so the upload can be retried if the cached directory is stale. A
+    /// large body can be read only once, so the bucket is looked up on the leader first.
+    pub(crate) async fn store<T, F>(
+        self,
+        bucket: &str,
+        upload: impl Fn(InodeId, BodySource) -> F,
+    ) -> S3Result<T>
     where
         F: Future<Output = S3Result<T>>,
     {
@@ -88,17 +97,28 @@ impl RequestBody {
         let digests = receiver.digests.clone();
 
         let permit = context.reserve(size_max, ChunkSize::default()).await?;
-        let source = |content, size| BodySource { content, size, digests: digests.clone(), permit: permit.clone() };
+        let source = |content, size| BodySource {
+            content,
+            size,
+            digests: digests.clone(),
+            permit: permit.clone(),
+        };
 
         if size_max > READ_BYTES as u64 {
             let directory = context.find_bucket(bucket).await?.info.directory;
-            return upload(directory, source(BodyContent::Streaming(Box::new(receiver)), exact_size)).await;
+            return upload(
+                directory,
+                source(BodyContent::Streaming(Box::new(receiver)), exact_size),
+            )
+            .await;
         }
 
         let bytes = receiver.read(READ_BYTES).await?;
         let size = Some(bytes.len() as u64);
         context
-            .in_bucket(bucket, |directory| upload(directory, source(BodyContent::Buffered(bytes.clone()), size)))
+            .in_bucket(bucket, |directory| {
+                upload(directory, source(BodyContent::Buffered(bytes.clone()), size))
+            })
             .await
     }
 }
@@ -182,7 +202,9 @@ impl Hashing {
     async fn hasher(self) -> S3Result<Box<BodyHasher>> {
         match self {
             Hashing::Idle(hasher) => Ok(hasher),
-            Hashing::Running(task) => task.await.ok().flatten().ok_or_else(|| s3_error!(ServiceUnavailable)),
+            Hashing::Running(task) => {
+                task.await.ok().flatten().ok_or_else(|| s3_error!(ServiceUnavailable))
+            }
         }
     }
 }
@@ -192,7 +214,11 @@ impl BodyReceiver {
     async fn read(&mut self, max: usize) -> S3Result<Bytes> {
         let Some(hashing) = self.hashing.take() else {
             // The body has either ended, which set its digests, or failed.
-            return if self.digests.0.get().is_some() { Ok(Bytes::new()) } else { Err(incomplete()) };
+            return if self.digests.0.get().is_some() {
+                Ok(Bytes::new())
+            } else {
+                Err(incomplete())
+            };
         };
 
         let length = self.remaining.min(max.min(READ_BYTES) as u64) as usize;
@@ -223,7 +249,9 @@ impl BodyReceiver {
         }
 
         let scope = self.scope.clone();
-        Hashing::Running(self.scope.spawn_request(async move { scope.blocking(hash).await.ok() }).owned())
+        Hashing::Running(
+            self.scope.spawn_request(async move { scope.blocking(hash).await.ok() }).owned(),
+        )
     }
 
     /// Checks that the body has ended and matches the expected digests, then publishes them.
@@ -277,7 +305,11 @@ pub(crate) fn incomplete() -> S3Error {
 
 /// Returns the error for a body that does not match its signed SHA-256.
 pub(crate) fn sha256_mismatch() -> S3Error {
-    error::custom("XAmzContentSHA256Mismatch", StatusCode::BAD_REQUEST, "the body does not match x-amz-content-sha256")
+    error::custom(
+        "XAmzContentSHA256Mismatch",
+        StatusCode::BAD_REQUEST,
+        "the body does not match x-amz-content-sha256",
+    )
 }
 
 /// Converts an error of the s3s body stream into an S3 error.

@@ -83,9 +83,9 @@ impl Hasher {
             ChecksumAlgorithm::Crc32 => crc(CrcAlgorithm::Crc32IsoHdlc),
             ChecksumAlgorithm::Crc32c => crc(CrcAlgorithm::Crc32Iscsi),
             ChecksumAlgorithm::Crc64Nvme => crc(CrcAlgorithm::Crc64Nvme),
-            ChecksumAlgorithm::Sha1 => {
-                HasherState::Sha1(Box::new(ring::digest::Context::new(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY)))
-            }
+            ChecksumAlgorithm::Sha1 => HasherState::Sha1(Box::new(ring::digest::Context::new(
+                &ring::digest::SHA1_FOR_LEGACY_USE_ONLY,
+            ))),
             ChecksumAlgorithm::Sha256 => HasherState::Sha256(Box::default()),
         };
         Hasher { algorithm, state }
@@ -130,7 +130,8 @@ pub(crate) fn of_parts<'a>(
     parts: impl IntoIterator<Item = (&'a [u8], u64)>,
 ) -> Option<ObjectChecksum> {
     if kind.is_composite {
-        let concatenation: Vec<u8> = parts.into_iter().flat_map(|(value, _)| value).copied().collect();
+        let concatenation: Vec<u8> =
+            parts.into_iter().flat_map(|(value, _)| value).copied().collect();
         return Some(ObjectChecksum { kind, value: of(kind.algorithm, &concatenation) });
     }
 
@@ -167,7 +168,9 @@ pub(crate) fn etag_of_parts(parts: impl IntoIterator<Item = [u8; 16]>) -> Etag {
 
 /// Arithmetic modulo a CRC's generator polynomial, used to combine the CRCs of parts.
 ///
-/// Values are bit-reflected: the highest bit is the coefficient of x⁰. The CRC of `a` followed by `b` is `crc(a) · x^(bits of b) + crc(b)`, because the initial value of these CRCs equals their final XOR mask.
+/// Values are bit-reflected: the highest bit is the coefficient of x⁰. The CRC of `a` followed by
+/// `b` is `crc(a) · x^(bits of b) + crc(b)`, because the initial value of these CRCs equals their
+/// final XOR mask.
 struct CrcField {
     polynomial: u64,
     /// The polynomial 1, which is the highest bit of the CRC.
@@ -229,7 +232,8 @@ mod tests {
 
     #[test]
     fn each_algorithm_gives_its_published_check_value() {
-        let check_values = ["cbf43926", "e3069283", "ae8b14860a799888", "f7c3bc1d808e0473", "15e2b0d3c33891eb"];
+        let check_values =
+            ["cbf43926", "e3069283", "ae8b14860a799888", "f7c3bc1d808e0473", "15e2b0d3c33891eb"];
         for (algorithm, start) in ALGORITHMS.into_iter().zip(check_values) {
             let value = of(algorithm, b"123456789");
             let text: String = value.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -248,7 +252,8 @@ mod tests {
         for algorithm in ALGORITHMS {
             let values = parts.map(|part| (of(algorithm, part), part.len() as u64));
             let kind = ChecksumKind { algorithm, is_composite: false };
-            let joined = of_parts(kind, values.iter().map(|(value, size)| (value.as_slice(), *size)));
+            let joined =
+                of_parts(kind, values.iter().map(|(value, size)| (value.as_slice(), *size)));
 
             let expected = name(algorithm).starts_with("CRC").then(|| of(algorithm, &bytes));
             assert_eq!(joined.map(|checksum| checksum.value), expected, "{algorithm:?}");

@@ -44,7 +44,8 @@ pub(crate) struct CachedOwner {
 impl Context {
     /// Creates the context of a request signed with `key`, or of an anonymous request.
     ///
-    /// `client` must have the gateway role. The request makes no more changes once `waiter` reports that the S3 client has disconnected.
+    /// `client` must have the gateway role. The request makes no more changes once `waiter` reports
+    /// that the S3 client has disconnected.
     pub(crate) fn new(
         gateway: &Arc<Gateway>,
         world: &World,
@@ -52,14 +53,25 @@ impl Context {
         key: Option<&AccessKeyInfo>,
         waiter: Arc<dyn Waiter>,
     ) -> Context {
-        let client = client.signed_for(key.map_or(Signer::Anonymous, AccessKeyInfo::signer), Arc::clone(&waiter));
+        let client = client
+            .signed_for(key.map_or(Signer::Anonymous, AccessKeyInfo::signer), Arc::clone(&waiter));
         let user = key.map(|key| key.user.clone());
-        Context(Arc::new(SignedClient { gateway: Arc::clone(gateway), world: world.clone(), client, user, waiter }))
+        Context(Arc::new(SignedClient {
+            gateway: Arc::clone(gateway),
+            world: world.clone(),
+            client,
+            user,
+            waiter,
+        }))
     }
 
     /// Returns the context of a request.
     pub(crate) fn of<T>(request: &S3Request<T>) -> S3Result<Context> {
-        request.extensions.get().cloned().ok_or_else(|| s3_error!(InternalError, "the request has no signer"))
+        request
+            .extensions
+            .get()
+            .cloned()
+            .ok_or_else(|| s3_error!(InternalError, "the request has no signer"))
     }
 
     /// Returns a client whose requests have the rights of the signer.
@@ -88,7 +100,11 @@ impl Context {
     }
 
     /// Reserves memory for a transfer of `size` bytes. Fails with `SlowDown` if none is free soon.
-    pub(crate) async fn reserve(&self, size: u64, chunk_size: ChunkSize) -> S3Result<TransferPermit> {
+    pub(crate) async fn reserve(
+        &self,
+        size: u64,
+        chunk_size: ChunkSize,
+    ) -> S3Result<TransferPermit> {
         self.0.gateway.memory.reserve(self.user(), size, chunk_size.bytes().into()).await
     }
 
@@ -125,7 +141,10 @@ impl Context {
         loop {
             sleep(KEY_CHECK_PERIOD / 2).await;
             if let Err(error) = self.find_bucket(&bucket).await
-                && matches!(error.code(), S3ErrorCode::InvalidAccessKeyId | S3ErrorCode::AccessDenied)
+                && matches!(
+                    error.code(),
+                    S3ErrorCode::InvalidAccessKeyId | S3ErrorCode::AccessDenied
+                )
             {
                 return error;
             }
@@ -134,11 +153,13 @@ impl Context {
 
     /// Looks up a bucket on the leader, and caches its directory.
     pub(crate) async fn find_bucket(&self, name: &str) -> S3Result<FoundBucket> {
-        let bucket: BucketName = name.parse().map_err(|cause| s3_error!(InvalidBucketName, "{cause}"))?;
+        let bucket: BucketName =
+            name.parse().map_err(|cause| s3_error!(InvalidBucketName, "{cause}"))?;
         let result = self.client().buckets().find(&bucket).await.map_err(error::of_client);
 
         if let Ok(bucket) = &result {
-            let entry = CachedBucket { directory: bucket.info.directory, cached_at: Instant::now() };
+            let entry =
+                CachedBucket { directory: bucket.info.directory, cached_at: Instant::now() };
             self.0.gateway.buckets.insert(name.to_owned(), entry);
         } else {
             self.0.gateway.buckets.remove(name);
@@ -162,7 +183,10 @@ impl Context {
             Err(error) if *error.code() == S3ErrorCode::NoSuchBucket => None,
             Err(error) => return Err(error),
         };
-        owners.insert(name.to_owned(), CachedOwner { owner: owner.clone(), cached_at: Instant::now() });
+        owners.insert(
+            name.to_owned(),
+            CachedOwner { owner: owner.clone(), cached_at: Instant::now() },
+        );
         Ok(owner)
     }
 
@@ -174,12 +198,22 @@ impl Context {
 
     /// Runs `work` with the directory of a bucket, from the cache if possible.
     ///
-    /// If the cached directory belonged to an earlier bucket with the same name, `work` runs again with the current one. That is safe because the leader refused the first run.
-    pub(crate) async fn in_bucket<T, F>(&self, name: &str, work: impl Fn(InodeId) -> F) -> S3Result<T>
+    /// If the cached directory belonged to an earlier bucket with the same name, `work` runs again
+    /// with the current one. That is safe because the leader refused the first run.
+    pub(crate) async fn in_bucket<T, F>(
+        &self,
+        name: &str,
+        work: impl Fn(InodeId) -> F,
+    ) -> S3Result<T>
     where
         F: Future<Output = S3Result<T>>,
     {
-        let entry = self.0.gateway.buckets.get(name).filter(|entry| entry.cached_at.elapsed() < BUCKET_CACHE_TIME);
+        let entry = self
+            .0
+            .gateway
+            .buckets
+            .get(name)
+            .filter(|entry| entry.cached_at.elapsed() < BUCKET_CACHE_TIME);
         let Some(CachedBucket { directory: cached_directory, .. }) = entry else {
             let directory = self.find_bucket(name).await?.info.directory;
             return work(directory).await;

@@ -1,6 +1,7 @@
 //! CORS (Fetch Standard, section 3.2): the headers that let a web page use a bucket.
 //!
-//! The rules only tell a browser what its scripts may send and read. They give no right on the bucket.
+//! The rules only tell a browser what its scripts may send and read. They give no right on the
+//! bucket.
 
 use dfs_core::wire::metadata::CorsRule;
 use http::header::{self, HeaderName};
@@ -17,19 +18,28 @@ pub(crate) fn preflight(rules: &[CorsRule], request: &HeaderMap) -> S3Result<Hea
     let (Some(origin), Some(method)) =
         (text(request, header::ORIGIN), text(request, header::ACCESS_CONTROL_REQUEST_METHOD))
     else {
-        return Err(s3_error!(InvalidRequest, "OPTIONS needs the headers Origin and Access-Control-Request-Method"));
+        return Err(s3_error!(
+            InvalidRequest,
+            "OPTIONS needs the headers Origin and Access-Control-Request-Method"
+        ));
     };
 
     let mut header_names = Vec::new();
     for value in request.get_all(header::ACCESS_CONTROL_REQUEST_HEADERS) {
-        let names = value.to_str().map_err(|_| s3_error!(InvalidRequest, "the name of a header is not ASCII"))?;
+        let names = value
+            .to_str()
+            .map_err(|_| s3_error!(InvalidRequest, "the name of a header is not ASCII"))?;
         header_names.extend(names.split(',').map(str::trim).filter(|name| !name.is_empty()));
     }
 
-    let allows_header = |rule: &CorsRule, name: &str| rule.headers.iter().any(|pattern| matches(pattern, name));
+    let allows_header =
+        |rule: &CorsRule, name: &str| rule.headers.iter().any(|pattern| matches(pattern, name));
     let rule = rules
         .iter()
-        .find(|rule| applies(rule, origin, method) && header_names.iter().all(|name| allows_header(rule, name)))
+        .find(|rule| {
+            applies(rule, origin, method)
+                && header_names.iter().all(|name| allows_header(rule, name))
+        })
         .ok_or_else(|| s3_error!(AccessDenied, "no CORS rule of the bucket allows this request"))?;
 
     let mut response = allow_headers(rule, origin);
@@ -38,8 +48,13 @@ pub(crate) fn preflight(rules: &[CorsRule], request: &HeaderMap) -> S3Result<Hea
 }
 
 /// Returns the CORS headers for the response to a request that is not a preflight.
-pub(crate) fn response_headers(rules: &[CorsRule], method: &Method, request: &HeaderMap) -> HeaderMap {
-    // As in Amazon S3, `Access-Control-Request-Method` overrides the real method. Scripts cannot set that header.
+pub(crate) fn response_headers(
+    rules: &[CorsRule],
+    method: &Method,
+    request: &HeaderMap,
+) -> HeaderMap {
+    // As in Amazon S3, `Access-Control-Request-Method` overrides the real method. Scripts cannot
+    // set that header.
     let method = text(request, header::ACCESS_CONTROL_REQUEST_METHOD).unwrap_or(method.as_str());
     if let Some(origin) = text(request, header::ORIGIN)
         && let Some(rule) = rules.iter().find(|rule| applies(rule, origin, method))
@@ -55,13 +70,18 @@ pub(crate) fn response_headers(rules: &[CorsRule], method: &Method, request: &He
 }
 
 fn applies(rule: &CorsRule, origin: &str, method: &str) -> bool {
-    rule.methods.iter().any(|allowed| allowed == method) && rule.origins.iter().any(|pattern| matches(pattern, origin))
+    rule.methods.iter().any(|allowed| allowed == method)
+        && rule.origins.iter().any(|pattern| matches(pattern, origin))
 }
 
 /// Matches a text against a pattern with at most one `*`, ignoring case.
 fn matches(pattern: &str, text: &str) -> bool {
-    let Some((start, end)) = pattern.split_once('*') else { return pattern.eq_ignore_ascii_case(text) };
-    let equals = |part: Option<&str>, expected: &str| part.is_some_and(|part| part.eq_ignore_ascii_case(expected));
+    let Some((start, end)) = pattern.split_once('*') else {
+        return pattern.eq_ignore_ascii_case(text);
+    };
+    let equals = |part: Option<&str>, expected: &str| {
+        part.is_some_and(|part| part.eq_ignore_ascii_case(expected))
+    };
     text.len() >= start.len() + end.len()
         && equals(text.get(..start.len()), start)
         && equals(text.get(text.len() - end.len()..), end)
@@ -93,7 +113,8 @@ fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
 
 /// Sets a header, unless the value is empty or invalid.
 ///
-/// A rule can contain any text, because native clients store rules without the gateway's validation.
+/// A rule can contain any text, because native clients store rules without the gateway's
+/// validation.
 fn set(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value)
         && !value.is_empty()
@@ -108,7 +129,9 @@ mod tests {
 
     #[test]
     fn a_star_stands_for_any_text_between_a_start_and_an_end() {
-        assert!(matches("https://*.example.com", "https://a.b.EXAMPLE.com") && matches("ab*ba", "abba"));
+        assert!(
+            matches("https://*.example.com", "https://a.b.EXAMPLE.com") && matches("ab*ba", "abba")
+        );
         assert!(!matches("https://*.example.com", "https://a.example.com.evil.org"));
         assert!(!matches("https://example.com", "https://example.com:81"));
         assert!(!matches("ab*ba", "aba") && !matches("a*", "ä"));

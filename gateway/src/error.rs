@@ -1,9 +1,11 @@
 //! Converts cluster errors into S3 error codes.
 //!
-//! The code decides what an SDK does. It retries `InternalError` (500), `SlowDown` and `ServiceUnavailable` (503), and
-//! `RequestTimeout` (400). It reports all others at once. So transient failures get one of these codes, and permanent failures do not.
+//! The code decides what an SDK does. It retries `InternalError` (500), `SlowDown` and
+//! `ServiceUnavailable` (503), and `RequestTimeout` (400). It reports all others at once. So
+//! transient failures get one of these codes, and permanent failures do not.
 //!
-//! Messages never name a node or an address, because anonymous callers read them too. The cause goes to the log.
+//! Messages never name a node or an address, because anonymous callers read them too. The cause
+//! goes to the log.
 
 use dfs_client::ClientError;
 use dfs_core::name::InvalidName;
@@ -34,15 +36,24 @@ pub(crate) fn of_client(error: ClientError) -> S3Error {
         ClientError::Replaced { .. } => of_refusal(Refusal::Replaced),
         ClientError::QuotaExceeded(excess) => of_refusal(Refusal::QuotaExceeded(excess)),
         ClientError::RangeBeyondEnd(cause) => s3_error!(InvalidRange, "{cause}"),
-        ClientError::TooManyChunks | ClientError::TooLargeForMemory { .. } => s3_error!(EntityTooLarge, "{error}"),
-        ClientError::SourceSize { .. } | ClientError::SourceChanged { .. } => s3_error!(IncompleteBody, "{error}"),
+        ClientError::TooManyChunks | ClientError::TooLargeForMemory { .. } => {
+            s3_error!(EntityTooLarge, "{error}")
+        }
+        ClientError::SourceSize { .. } | ClientError::SourceChanged { .. } => {
+            s3_error!(IncompleteBody, "{error}")
+        }
         ClientError::Source(cause) => match cause.downcast::<S3Error>() {
             Ok(error) => error,
-            Err(cause) if cause.kind() == std::io::ErrorKind::TimedOut => s3_error!(RequestTimeout, "{cause}"),
+            Err(cause) if cause.kind() == std::io::ErrorKind::TimedOut => {
+                s3_error!(RequestTimeout, "{cause}")
+            }
             Err(cause) => s3_error!(IncompleteBody, "{cause}"),
         },
         ClientError::Abandoned => {
-            s3_error!(RequestTimeout, "the client has closed its side of the connection; keep it open for the response")
+            s3_error!(
+                RequestTimeout,
+                "the client has closed its side of the connection; keep it open for the response"
+            )
         }
         ClientError::Unreachable { .. }
         | ClientError::Unavailable { .. }
@@ -62,33 +73,53 @@ pub(crate) fn of_refusal(refusal: Refusal) -> S3Error {
         Refusal::Bucket(refusal) => of_bucket(refusal),
         Refusal::NotFound | Refusal::NotRegularFile => s3_error!(NoSuchKey, "there is no such key"),
         Refusal::DirectoryGone => of_bucket(BucketRefusal::NoSuchBucket),
-        Refusal::AccessDenied { right, .. } => s3_error!(AccessDenied, "access denied: this needs the right `{right}`"),
+        Refusal::AccessDenied { right, .. } => {
+            s3_error!(AccessDenied, "access denied: this needs the right `{right}`")
+        }
         Refusal::Snapshot(SnapshotRefusal::IsRoot) => s3_error!(BucketNotEmpty, "{refusal}"),
         Refusal::UserDisabled { .. } | Refusal::Snapshot(_) | Refusal::Mirror(_) => {
             s3_error!(AccessDenied, "{refusal}")
         }
         Refusal::NotPermitted | Refusal::NotObserver { .. } => of_bucket(BucketRefusal::Denied),
-        Refusal::NameExists | Refusal::NameConflict | Refusal::NotDirectory | Refusal::DirectoryNotEmpty => {
+        Refusal::NameExists
+        | Refusal::NameConflict
+        | Refusal::NotDirectory
+        | Refusal::DirectoryNotEmpty => {
             key_conflict("a key cannot be both an object and the directory of other objects")
         }
         Refusal::Replaced => s3_error!(ConditionalRequestConflict, "{refusal}"),
         Refusal::NameTooLong | Refusal::TooDeep => s3_error!(KeyTooLongError, "{refusal}"),
-        Refusal::QuotaExceeded(excess) if excess.used.saturating_add(excess.needed) <= excess.limit => {
-            s3_error!(SlowDown, "unfinished uploads have reserved the rest of a quota; try again later")
+        Refusal::QuotaExceeded(excess)
+            if excess.used.saturating_add(excess.needed) <= excess.limit =>
+        {
+            s3_error!(
+                SlowDown,
+                "unfinished uploads have reserved the rest of a quota; try again later"
+            )
         }
         // Omit the details: they name the quota's directory, which can be outside the bucket.
         Refusal::QuotaExceeded(_) => quota_exceeded("the request would exceed a quota"),
-        Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. } | Refusal::MetadataFull => {
-            custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, "the disks of the cluster are full")
-        }
+        Refusal::DisksFull { .. }
+        | Refusal::DisksFullWithSnapshots { .. }
+        | Refusal::MetadataFull => custom(
+            "InsufficientStorage",
+            StatusCode::INSUFFICIENT_STORAGE,
+            "the disks of the cluster are full",
+        ),
         Refusal::UnknownUser { .. } | Refusal::UserRemoved { .. } | Refusal::TooManyGrants => {
             s3_error!(InvalidArgument, "{refusal}")
         }
-        Refusal::Malformed | Refusal::TooLarge | Refusal::CrossesMark | Refusal::TooManyExtents { .. } => {
+        Refusal::Malformed
+        | Refusal::TooLarge
+        | Refusal::CrossesMark
+        | Refusal::TooManyExtents { .. } => {
             s3_error!(InvalidRequest, "{refusal}")
         }
-        Refusal::Overloaded | Refusal::TooManyUploads | Refusal::TrashFull => s3_error!(SlowDown, "{refusal}"),
-        // A retry can succeed, because it starts a new upload with new tokens. `Revoked` refers to this gateway's certificate, not to the caller's key.
+        Refusal::Overloaded | Refusal::TooManyUploads | Refusal::TrashFull => {
+            s3_error!(SlowDown, "{refusal}")
+        }
+        // A retry can succeed, because it starts a new upload with new tokens. `Revoked` refers to
+        // this gateway's certificate, not to the caller's key.
         Refusal::UploadGone
         | Refusal::TokenExpired
         | Refusal::TokenInvalid
@@ -124,7 +155,9 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         BucketRefusal::InvalidPart(_) => S3ErrorCode::InvalidPart,
         BucketRefusal::PartOrder => S3ErrorCode::InvalidPartOrder,
         BucketRefusal::PartTooSmall(_) => S3ErrorCode::EntityTooSmall,
-        BucketRefusal::NoSuchAccessKey | BucketRefusal::SecretLost => S3ErrorCode::InvalidAccessKeyId,
+        BucketRefusal::NoSuchAccessKey | BucketRefusal::SecretLost => {
+            S3ErrorCode::InvalidAccessKeyId
+        }
         BucketRefusal::IsBucket
         | BucketRefusal::Sealed
         | BucketRefusal::NoLocking
@@ -132,12 +165,15 @@ pub(crate) fn of_bucket(refusal: BucketRefusal) -> S3Error {
         | BucketRefusal::AccessKeyExists
         | BucketRefusal::TooManyAccessKeys => S3ErrorCode::InvalidRequest,
         BucketRefusal::Conflict(_) => return key_conflict(refusal),
-        BucketRefusal::NoSpace | BucketRefusal::RemovedBucketsFull => return quota_exceeded(refusal),
+        BucketRefusal::NoSpace | BucketRefusal::RemovedBucketsFull => {
+            return quota_exceeded(refusal);
+        }
     };
 
     let advice = match refusal {
         BucketRefusal::NoSuchBucket | BucketRefusal::NameTaken => {
-            "; if a directory has this name, an admin can make it a bucket with `dfs-cli s3 bucket adopt`"
+            "; if a directory has this name, an admin can make it a bucket with `dfs-cli s3 bucket \
+             adopt`"
         }
         _ => "",
     };
@@ -184,16 +220,24 @@ mod tests {
 
     #[test]
     fn only_failures_that_can_pass_are_retried() {
-        let transient_refusals = [Refusal::Unavailable, Refusal::Overloaded, Refusal::TrashFull, Refusal::CopiesLost];
+        let transient_refusals =
+            [Refusal::Unavailable, Refusal::Overloaded, Refusal::TrashFull, Refusal::CopiesLost];
         assert_eq!(transient_refusals.map(status), [Some(503); 4]);
         assert_eq!(status(Refusal::OutcomeUnknown), Some(500));
 
         assert_eq!(status(Refusal::DisksFull { full: 2, nodes: 3 }), Some(507));
         assert_eq!(
-            status(Refusal::AccessDenied { user: "a".into(), right: Right::Read, name: b"b"[..].into() }),
+            status(Refusal::AccessDenied {
+                user: "a".into(),
+                right: Right::Read,
+                name: b"b"[..].into()
+            }),
             Some(403)
         );
-        assert_eq!([Refusal::NameConflict, Refusal::DirectoryGone].map(status), [Some(409), Some(404)]);
+        assert_eq!(
+            [Refusal::NameConflict, Refusal::DirectoryGone].map(status),
+            [Some(409), Some(404)]
+        );
         assert_eq!([BucketRefusal::Locked, BucketRefusal::NoSpace].map(status), [Some(403); 2]);
     }
 
@@ -203,7 +247,8 @@ mod tests {
             let inode = InodeId::ROOT;
             let directory = b"b"[..].into();
             let kind = QuotaKind::Bytes;
-            let excess = QuotaExcess { inode, directory, kind, limit: 100, used, reserved: 50, needed: 60 };
+            let excess =
+                QuotaExcess { inode, directory, kind, limit: 100, used, reserved: 50, needed: 60 };
             status(Refusal::QuotaExceeded(excess.into()))
         };
 

@@ -7,8 +7,8 @@ use crate::guard::lenient::{self, CheckedTrailers, SignatureCheck, VerbatimHeade
 use crate::guard::{self, Form, Framing, Query, RequestInput};
 use crate::host::Addressing;
 use crate::limit::{
-    CLOCK_SKEW_SECONDS_MAX, DOCUMENT_BYTES_MAX, FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX, PERMIT_WAIT,
-    PRESIGNED_SECONDS_MAX, TURN_TIME,
+    CLOCK_SKEW_SECONDS_MAX, DOCUMENT_BYTES_MAX, FORM_FIELDS_BYTES_MAX, FORM_FILE_BYTES_MAX,
+    PERMIT_WAIT, PRESIGNED_SECONDS_MAX, TURN_TIME,
 };
 use crate::operation::Operations;
 use crate::pool::slow_down;
@@ -37,8 +37,8 @@ const CONDITIONS: [&str; 10] = [
     "x-amz-if-match-last-modified-time",
     "x-amz-if-match-initiated-time",
 ];
-const WRONG_SIGNATURE: &str =
-    "the signature is wrong; check the secret of the key, and that no proxy changes the host or the path";
+const WRONG_SIGNATURE: &str = "the signature is wrong; check the secret of the key, and that no \
+                               proxy changes the host or the path";
 
 /// The settings of s3s.
 pub(crate) struct LibrarySettings {
@@ -63,7 +63,10 @@ impl LibrarySettings {
             Arc::new(StaticConfigProvider::new(Arc::new(config)))
         };
 
-        LibrarySettings { usual: with_skew(CLOCK_SKEW_SECONDS_MAX), for_forms: with_skew(PRESIGNED_SECONDS_MAX) }
+        LibrarySettings {
+            usual: with_skew(CLOCK_SKEW_SECONDS_MAX),
+            for_forms: with_skew(PRESIGNED_SECONDS_MAX),
+        }
     }
 }
 
@@ -76,7 +79,8 @@ pub(crate) async fn serve(
     let gateway = Arc::clone(&server.gateway);
     let mut response = respond(server, request, running).await;
 
-    // At the connection limit, disable keep-alive. Otherwise clients that send an occasional request could hold all connection slots.
+    // At the connection limit, disable keep-alive. Otherwise clients that send an occasional
+    // request could hold all connection slots.
     if gateway.connections.available_permits() == 0 {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -86,7 +90,11 @@ pub(crate) async fn serve(
 /// Returns the response to a request, and throttles requests without a valid signature.
 ///
 /// Such a request needs a turn: one of a few permits, which it holds for at most [`TURN_TIME`].
-async fn respond(server: Arc<Server>, request: Request<Incoming>, running: RunningRequest) -> Response<LoggedBody> {
+async fn respond(
+    server: Arc<Server>,
+    request: Request<Incoming>,
+    running: RunningRequest,
+) -> Response<LoggedBody> {
     let (mut head, body) = request.into_parts();
     if let Some(response) = server.gateway.health.respond(&server, &head).await {
         return response.map(LoggedBody::unlogged);
@@ -99,13 +107,15 @@ async fn respond(server: Arc<Server>, request: Request<Incoming>, running: Runni
 
     let may_be_signed = may_be_signed(&head);
     let original_headers = lenient::transcode(&mut head.headers);
-    let mut exchange = Exchange { server, head, original_headers, input: RequestInput::new(body), record };
+    let mut exchange =
+        Exchange { server, head, original_headers, input: RequestInput::new(body), record };
 
     if may_be_signed {
         let response = exchange.execute().await;
         let AdmissionRecord { key, operation, .. } = &exchange.record.admission;
         if key.is_none() || operation.is_none() {
-            // The request had no valid signature after all, so it should have taken a turn. Take it now, which delays the next request on this connection.
+            // The request had no valid signature after all, so it should have taken a turn. Take it
+            // now, which delays the next request on this connection.
             let elapsed = started_at.elapsed();
             let _turn = take_turn().await;
             sleep(elapsed.min(TURN_TIME)).await;
@@ -140,7 +150,9 @@ fn may_be_signed(head: &Parts) -> bool {
     match head.method {
         Method::POST => true,
         Method::OPTIONS => false,
-        _ => head.headers.contains_key(header::AUTHORIZATION) || Query::of(&head.uri).is_presigned(),
+        _ => {
+            head.headers.contains_key(header::AUTHORIZATION) || Query::of(&head.uri).is_presigned()
+        }
     }
 }
 
@@ -162,7 +174,9 @@ impl Exchange {
 
     /// Fetches the bucket's CORS rules anonymously, because preflight requests are unsigned.
     async fn cors_rules(&self) -> S3Result<Vec<CorsRule>> {
-        let Some(bucket) = self.server.gateway.domains.bucket_of(&self.head) else { return Ok(Vec::new()) };
+        let Some(bucket) = self.server.gateway.domains.bucket_of(&self.head) else {
+            return Ok(Vec::new());
+        };
         let context = self.server.context(None, &self.record.running.activity());
         Ok(context.find_bucket(&bucket).await?.cors)
     }
@@ -190,13 +204,18 @@ impl Exchange {
         let AdmissionRecord { key: Some(key), is_cached: true, .. } = &self.record.admission else {
             return Ok(response);
         };
-        if !matches!(error_field(&response, "Code").as_deref(), Some("SignatureDoesNotMatch" | "InvalidAccessKeyId")) {
+        if !matches!(
+            error_field(&response, "Code").as_deref(),
+            Some("SignatureDoesNotMatch" | "InvalidAccessKeyId")
+        ) {
             return Ok(response);
         }
 
-        // Fetch the key again: it may have been revoked and imported again under the same id, which changes its salt.
+        // Fetch the key again: it may have been revoked and imported again under the same id, which
+        // changes its salt.
         let salt = key.info.salt;
-        let current_key = self.server.gateway.keys.fetch(&self.server.client, &key.info.id, Some(salt)).await?;
+        let current_key =
+            self.server.gateway.keys.fetch(&self.server.client, &key.info.id, Some(salt)).await?;
         if current_key.info.salt == salt {
             Ok(response)
         } else if self.input.is_untouched() {
@@ -212,8 +231,13 @@ impl Exchange {
     async fn attempt(&mut self, framing: Framing, form: Option<&Form>) -> S3Result<HttpResponse> {
         let connection = self.record.running.activity();
         let addressing = self.addressing()?;
-        let admission = Admission::new(&self.server, connection, &self.input, form.cloned(), addressing);
-        let settings = if form.is_some() { &self.server.library.for_forms } else { &self.server.library.usual };
+        let admission =
+            Admission::new(&self.server, connection, &self.input, form.cloned(), addressing);
+        let settings = if form.is_some() {
+            &self.server.library.for_forms
+        } else {
+            &self.server.library.usual
+        };
 
         // Build a service for each call, because the hooks hold the state of this request.
         let call = async |head: Parts, body: Body, check: Option<SignatureCheck>| {
@@ -239,9 +263,12 @@ impl Exchange {
         };
         let mut response = call(self.head.clone(), body, check.clone()).await;
 
-        // s3s refuses regions with capitals, such as s3cmd's `US`. It checks the region after the signature, so this error also proves that the signature is valid.
+        // s3s refuses regions with capitals, such as s3cmd's `US`. It checks the region after the
+        // signature, so this error also proves that the signature is valid.
         let has_odd_region = framing == Framing::Plain
-            && response.as_ref().is_ok_and(|response| has_error_message(response, "invalid credential region"));
+            && response
+                .as_ref()
+                .is_ok_and(|response| has_error_message(response, "invalid credential region"));
         let second_pass_input = match check.and_then(|check| check.take_verified_request()) {
             Some(request) => Some((request.input, request.trailing_headers)),
             None if has_odd_region => Some((self.input.body(framing), None)),
@@ -264,7 +291,10 @@ impl Exchange {
 
         // Correct the error code: s3s reports a violated policy as an invalid policy.
         if form.is_some() && has_error_message(&response, "Policy condition") {
-            return Err(s3_error!(AccessDenied, "the form does not meet a condition of its policy"));
+            return Err(s3_error!(
+                AccessDenied,
+                "the form does not meet a condition of its policy"
+            ));
         }
         Ok(response)
     }
@@ -277,7 +307,9 @@ impl Exchange {
         escape_carriage_returns(&mut response);
 
         // Set 206 for a HEAD with a range too. s3s sets it only for a GET.
-        if response.status() == StatusCode::OK && response.headers().contains_key(header::CONTENT_RANGE) {
+        if response.status() == StatusCode::OK
+            && response.headers().contains_key(header::CONTENT_RANGE)
+        {
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;
         }
 
@@ -286,18 +318,27 @@ impl Exchange {
 
         // Add the CORS headers, unless the cluster that stores the rules is unavailable.
         let is_unavailable = code.as_deref() == Some(S3ErrorCode::ServiceUnavailable.as_str());
-        let is_cross_origin = self.head.method != Method::OPTIONS && self.head.headers.contains_key(header::ORIGIN);
+        let is_cross_origin =
+            self.head.method != Method::OPTIONS && self.head.headers.contains_key(header::ORIGIN);
         if is_cross_origin && !is_unavailable {
             let rules = self.cors_rules().await.unwrap_or_default();
-            response.headers_mut().extend(cors::response_headers(&rules, &self.head.method, &self.head.headers));
+            response.headers_mut().extend(cors::response_headers(
+                &rules,
+                &self.head.method,
+                &self.head.headers,
+            ));
         }
 
         let id = self.record.id.clone();
         let headers = response.headers_mut();
-        headers.insert("x-amz-request-id", HeaderValue::try_from(id).expect("an id has only digits"));
+        headers
+            .insert("x-amz-request-id", HeaderValue::try_from(id).expect("an id has only digits"));
 
-        // Close the connection if part of the body is unread, or if the client got no `100 Continue`. hyper sends none for an empty body, and botocore would then misread the next response and hang.
-        let lacks_continue = self.head.headers.contains_key(header::EXPECT) && self.input.received() == 0;
+        // Close the connection if part of the body is unread, or if the client got no
+        // `100 Continue`. hyper sends none for an empty body, and botocore would then misread the
+        // next response and hang.
+        let lacks_continue =
+            self.head.headers.contains_key(header::EXPECT) && self.input.received() == 0;
         if lacks_continue || !self.input.has_ended() {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
@@ -312,7 +353,9 @@ impl Exchange {
 
         let condition = CONDITIONS.into_iter().find(|name| self.head.headers.contains_key(*name));
         let details = match (code, condition) {
-            (Some("PreconditionFailed"), Some(condition)) => format!("<Condition>{condition}</Condition>"),
+            (Some("PreconditionFailed"), Some(condition)) => {
+                format!("<Condition>{condition}</Condition>")
+            }
             (Some("SignatureDoesNotMatch"), _) if !text.contains("<Message>") => {
                 format!("<Message>{WRONG_SIGNATURE}</Message>")
             }
@@ -320,8 +363,9 @@ impl Exchange {
         };
 
         let id = &self.record.id;
-        *response.body_mut() =
-            text.replace("</Error>", &format!("{details}<RequestId>{id}</RequestId></Error>")).into();
+        *response.body_mut() = text
+            .replace("</Error>", &format!("{details}<RequestId>{id}</RequestId></Error>"))
+            .into();
     }
 }
 
@@ -339,7 +383,9 @@ fn escape_carriage_returns(response: &mut HttpResponse) {
 }
 
 fn error_response(error: S3Error) -> HttpResponse {
-    error.to_http_response().unwrap_or_else(|_| plain(StatusCode::INTERNAL_SERVER_ERROR, String::new()))
+    error
+        .to_http_response()
+        .unwrap_or_else(|_| plain(StatusCode::INTERNAL_SERVER_ERROR, String::new()))
 }
 
 /// Returns a response with a plain text body.

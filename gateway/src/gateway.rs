@@ -20,7 +20,9 @@ pub struct GatewayOptions {
     pub region: String,
     /// The gateway's host names, in lower case.
     ///
-    /// A request to `BUCKET.DOMAIN` names its bucket in the host, and any other request in the path. If the list is empty, the domain is `localhost`. Otherwise unlisted host names are refused.
+    /// A request to `BUCKET.DOMAIN` names its bucket in the host, and any other request in the
+    /// path. If the list is empty, the domain is `localhost`. Otherwise unlisted host names are
+    /// refused.
     pub domains: Vec<String>,
     /// The memory of all transfers together, in bytes.
     pub memory_bytes: u64,

@@ -67,12 +67,13 @@ pub(crate) const SIGNATURE_PARAMETERS: [&str; 8] = [
 /// The parameters that sign a presigned URL with Signature Version 2.
 pub(crate) const VERSION_2_PARAMETERS: [&str; 3] = ["AWSAccessKeyId", "Expires", "Signature"];
 /// The supported parameters that Signature Version 2 signs, in addition to `response-*`.
-const SIGNED_BY_VERSION_2: &str = "acl cors delete lifecycle location object-lock partNumber policy tagging uploadId uploads versionId versioning versions";
+const SIGNED_BY_VERSION_2: &str = "acl cors delete lifecycle location object-lock partNumber \
+                                   policy tagging uploadId uploads versionId versioning versions";
 /// The parameters that Signature Version 2 may leave unsigned, as in Amazon S3.
 ///
 /// They only select a part of a listing.
 const LISTING_IN_VERSION_2: &str = "continuation-token delimiter encoding-type key-marker list-type marker max-keys max-parts \
-    max-uploads part-number-marker prefix start-after upload-id-marker version-id-marker";
+     max-uploads part-number-marker prefix start-after upload-id-marker version-id-marker";
 
 /// How the body of a request is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +102,10 @@ pub(crate) fn check(request: &mut Parts, now: WallTime) -> S3Result<Framing> {
     let content_type = text(headers, "content-type").unwrap_or_default().to_ascii_lowercase();
     let is_form = request.method == Method::POST && content_type.starts_with("multipart/form-data");
     if u8::from(is_signed_in_header) + u8::from(is_presigned) + u8::from(is_form) > 1 {
-        return Err(s3_error!(InvalidArgument, "a request is signed in its header, its query or its form, not in two"));
+        return Err(s3_error!(
+            InvalidArgument,
+            "a request is signed in its header, its query or its form, not in two"
+        ));
     }
 
     // Check that the signature covers all headers and parameters that affect the request.
@@ -126,7 +130,10 @@ fn check_single_headers(headers: &HeaderMap) -> S3Result<()> {
         let mut values = headers.get_all(name).iter();
         let Some(first) = values.next() else { continue };
         if !is_utf8(first) || values.next().is_some() {
-            return Err(s3_error!(InvalidArgument, "the header {name} must appear once, and in UTF-8"));
+            return Err(s3_error!(
+                InvalidArgument,
+                "the header {name} must appear once, and in UTF-8"
+            ));
         }
     }
     Ok(())
@@ -147,7 +154,8 @@ fn check_version_2_headers(headers: &HeaderMap) -> S3Result<()> {
 /// Refuses an empty body with a wrong SHA-256, for which s3s would return status 500.
 fn check_empty_body_digest(headers: &HeaderMap) -> S3Result<()> {
     let is_empty = text(headers, "content-length").is_some_and(|length| length.parse() == Ok(0));
-    let is_other_digest = |digest: &str| digest.len() == EMPTY_SHA256.len() && digest != EMPTY_SHA256;
+    let is_other_digest =
+        |digest: &str| digest.len() == EMPTY_SHA256.len() && digest != EMPTY_SHA256;
     if is_empty && text(headers, CONTENT_SHA256).is_some_and(is_other_digest) {
         return Err(sha256_mismatch());
     }
@@ -156,7 +164,8 @@ fn check_empty_body_digest(headers: &HeaderMap) -> S3Result<()> {
 
 /// Refuses a presigned URL or a form whose expiry, in Unix time, is too far in the future.
 fn check_expiry(expiry_seconds: i64, now: WallTime) -> S3Result<()> {
-    let expiry_max = (now.0 / 1000).cast_signed() + i64::from(PRESIGNED_SECONDS_MAX + CLOCK_SKEW_SECONDS_MAX);
+    let expiry_max =
+        (now.0 / 1000).cast_signed() + i64::from(PRESIGNED_SECONDS_MAX + CLOCK_SKEW_SECONDS_MAX);
     if expiry_seconds <= expiry_max {
         Ok(())
     } else {
@@ -166,7 +175,10 @@ fn check_expiry(expiry_seconds: i64, now: WallTime) -> S3Result<()> {
 
 /// Returns the error for an `Authorization` header that is not Signature Version 4.
 fn unsupported_signature() -> S3Error {
-    s3_error!(InvalidRequest, "this kind of signature is not supported; use AWS4-HMAC-SHA256 (Signature Version 4)")
+    s3_error!(
+        InvalidRequest,
+        "this kind of signature is not supported; use AWS4-HMAC-SHA256 (Signature Version 4)"
+    )
 }
 
 fn is_utf8(value: &HeaderValue) -> bool {
@@ -181,8 +193,10 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 ///
 /// This parser is stricter than the one in s3s, so both always find the same list.
 fn signed_headers_of(authorization: &str) -> S3Result<&str> {
-    let malformed = || s3_error!(AuthorizationHeaderMalformed, "the header Authorization is malformed");
-    let fields = authorization.strip_prefix("AWS4-HMAC-SHA256 ").ok_or_else(unsupported_signature)?;
+    let malformed =
+        || s3_error!(AuthorizationHeaderMalformed, "the header Authorization is malformed");
+    let fields =
+        authorization.strip_prefix("AWS4-HMAC-SHA256 ").ok_or_else(unsupported_signature)?;
     let fields: Vec<&str> = fields.splitn(4, ',').map(str::trim_ascii_start).collect();
     let [credential, signed_headers, _signature] = fields[..] else { return Err(malformed()) };
 
@@ -205,7 +219,10 @@ fn check_signed_headers(headers: &HeaderMap, list: &str) -> S3Result<()> {
     let mut signed_names = BTreeSet::new();
     let are_unique = list.split(';').all(|name| signed_names.insert(name));
     if !are_unique || !signed_names.contains("host") {
-        return Err(s3_error!(AccessDenied, "the signed headers must include host, and no header twice"));
+        return Err(s3_error!(
+            AccessDenied,
+            "the signed headers must include host, and no header twice"
+        ));
     }
 
     for (name, value) in headers {
@@ -224,17 +241,25 @@ fn check_signed_headers(headers: &HeaderMap, list: &str) -> S3Result<()> {
 
 /// Returns whether a body that is not a form is plain or `aws-chunked`.
 fn framing(headers: &HeaderMap, is_signed_in_header: bool) -> S3Result<Framing> {
-    let payload = text(headers, CONTENT_SHA256).and_then(|payload| payload.strip_prefix("STREAMING-"));
-    if payload.is_none() && !headers.contains_key(DECODED_LENGTH) && !headers.contains_key("x-amz-trailer") {
+    let payload =
+        text(headers, CONTENT_SHA256).and_then(|payload| payload.strip_prefix("STREAMING-"));
+    if payload.is_none()
+        && !headers.contains_key(DECODED_LENGTH)
+        && !headers.contains_key("x-amz-trailer")
+    {
         return Ok(Framing::Plain);
     }
 
     if payload.is_none() || !is_signed_in_header {
-        return Err(s3_error!(NotImplemented, "aws-chunked needs a STREAMING payload and the header Authorization"));
+        return Err(s3_error!(
+            NotImplemented,
+            "aws-chunked needs a STREAMING payload and the header Authorization"
+        ));
     }
 
     let length = text(headers, DECODED_LENGTH).and_then(|length| length.parse().ok());
-    let length = length.ok_or_else(|| s3_error!(MissingContentLength, "the header {DECODED_LENGTH} is missing"))?;
+    let length = length
+        .ok_or_else(|| s3_error!(MissingContentLength, "the header {DECODED_LENGTH} is missing"))?;
     Ok(Framing::Chunked { is_signed: payload != Some("UNSIGNED-PAYLOAD-TRAILER"), length })
 }
 
@@ -244,7 +269,9 @@ pub(crate) struct Query(Vec<(String, String)>);
 impl Query {
     /// Decodes the query of a URL.
     pub(crate) fn of(uri: &Uri) -> Query {
-        let decode = |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
+        let decode = |text: &str| {
+            percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
+        };
         let pairs = uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
         let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         Query(pairs.map(|(name, value)| (decode(name), decode(value))).collect())
@@ -262,10 +289,12 @@ impl Query {
 
     /// Checks the parameters and the lifetime of a presigned URL with Signature Version 2.
     ///
-    /// Version 2 signs only some parameters. The URL's holder must not be able to turn it into a different request with the others.
+    /// Version 2 signs only some parameters. The URL's holder must not be able to turn it into a
+    /// different request with the others.
     fn check_version_2(&self, now: WallTime) -> S3Result<()> {
         for (name, value) in &self.0 {
-            // Version 2 signs decoded values. So the signature would stay valid if a signed parameter were hidden in the previous value, behind an encoded `&`.
+            // Version 2 signs decoded values. So the signature would stay valid if a signed
+            // parameter were hidden in the previous value, behind an encoded `&`.
             if value.split('&').skip(1).any(is_signed_by_version_2) {
                 return Err(malformed_query("a value has another parameter in it"));
             }
@@ -282,8 +311,10 @@ impl Query {
             self.single_value(name)?;
         }
 
-        let expiry_seconds =
-            self.single_value("Expires")?.parse().map_err(|_| malformed_query("Expires is no number"))?;
+        let expiry_seconds = self
+            .single_value("Expires")?
+            .parse()
+            .map_err(|_| malformed_query("Expires is no number"))?;
         check_expiry(expiry_seconds, now)
     }
 
@@ -293,7 +324,8 @@ impl Query {
 
     /// Returns the value of a parameter that must appear exactly once.
     fn single_value(&self, parameter: &str) -> S3Result<&str> {
-        let mut values = self.0.iter().filter(|(name, _)| name == parameter).map(|(_, value)| value.as_str());
+        let mut values =
+            self.0.iter().filter(|(name, _)| name == parameter).map(|(_, value)| value.as_str());
         match (values.next(), values.next()) {
             (Some(value), None) => Ok(value),
             _ => Err(malformed_query(&format!("a presigned URL has {parameter} once"))),
@@ -308,7 +340,10 @@ impl Query {
 
         let lifetime = self.single_value("X-Amz-Expires")?.parse::<u32>();
         if !lifetime.is_ok_and(|seconds| (1..=PRESIGNED_SECONDS_MAX).contains(&seconds)) {
-            return Err(s3_error!(AccessDenied, "X-Amz-Expires must be from 1 to {PRESIGNED_SECONDS_MAX} seconds"));
+            return Err(s3_error!(
+                AccessDenied,
+                "X-Amz-Expires must be from 1 to {PRESIGNED_SECONDS_MAX} seconds"
+            ));
         }
 
         self.single_value("X-Amz-SignedHeaders")
@@ -316,13 +351,16 @@ impl Query {
 
     /// Copies the parameters that stand for headers into `headers`, unless already present.
     ///
-    /// Some SDKs move headers into the query when they presign a URL. The signature covers them there.
+    /// Some SDKs move headers into the query when they presign a URL. The signature covers them
+    /// there.
     fn add_headers(&self, method: &Method, headers: &mut HeaderMap) -> S3Result<()> {
         for (name, value) in &self.0 {
             let name = name.to_ascii_lowercase();
-            let is_amz_header = name.starts_with("x-amz-") && !SIGNATURE_PARAMETERS.contains(&name.as_str());
+            let is_amz_header =
+                name.starts_with("x-amz-") && !SIGNATURE_PARAMETERS.contains(&name.as_str());
             let is_put_header = method == Method::PUT && PRESIGNED_HEADERS.contains(&name.as_str());
-            // The JavaScript SDK adds the CRC of an empty body, because it does not know the real one.
+            // The JavaScript SDK adds the CRC of an empty body, because it does not know the real
+            // one.
             let is_placeholder = name == "x-amz-checksum-crc32" && value == "AAAAAA==";
 
             if (is_amz_header || is_put_header) && !is_placeholder {
@@ -340,14 +378,17 @@ impl Query {
 /// Returns true if Signature Version 2 signs a parameter, given as `name` or `name=value`.
 fn is_signed_by_version_2(parameter: &str) -> bool {
     let name = parameter.split_once('=').map_or(parameter, |(name, _)| name);
-    name.starts_with("response-") || SIGNED_BY_VERSION_2.split(' ').any(|signed_name| signed_name == name)
+    name.starts_with("response-")
+        || SIGNED_BY_VERSION_2.split(' ').any(|signed_name| signed_name == name)
 }
 
 /// Returns true if a presigned URL with Signature Version 2 may have this parameter.
 fn is_allowed_in_version_2(name: &str) -> bool {
     let is_header = name.starts_with("x-amz-") || PRESIGNED_HEADERS.contains(&name);
-    let mut known_names =
-        SIGNED_BY_VERSION_2.split(' ').chain(LISTING_IN_VERSION_2.split(' ')).chain(VERSION_2_PARAMETERS);
+    let mut known_names = SIGNED_BY_VERSION_2
+        .split(' ')
+        .chain(LISTING_IN_VERSION_2.split(' '))
+        .chain(VERSION_2_PARAMETERS);
     is_header || name.starts_with("response-") || known_names.any(|known_name| known_name == name)
 }
 

@@ -30,7 +30,11 @@ struct Probe {
 impl HealthCheck {
     /// Returns the response to a health check, or `None` for any other request.
     pub(crate) async fn respond(&self, server: &Server, request: &Parts) -> Option<HttpResponse> {
-        let check = request.uri.path().strip_prefix("/_health").filter(|rest| ["", "/live"].contains(rest))?;
+        let check = request
+            .uri
+            .path()
+            .strip_prefix("/_health")
+            .filter(|rest| ["", "/live"].contains(rest))?;
 
         let is_read = [Method::GET, Method::HEAD].contains(&request.method);
         // If the host names a bucket, `/_health` is an ordinary object key.

@@ -1,6 +1,7 @@
 //! Finds a request's bucket in its host name or its path, and refuses ambiguous requests.
 //!
-//! A client can put the bucket in front of any host name. If the gateway does not know that domain, it would mistake the first component of the key for the bucket.
+//! A client can put the bucket in front of any host name. If the gateway does not know that domain,
+//! it would mistake the first component of the key for the bucket.
 
 use crate::context::Context;
 use crate::tls::TlsCertificate;
@@ -33,7 +34,8 @@ pub(crate) enum Addressing {
     Path,
     /// The gateway does not know this host name.
     ///
-    /// The path names the bucket, but [`Addressing::check`] refuses the request if the host seems to name one too.
+    /// The path names the bucket, but [`Addressing::check`] refuses the request if the host seems
+    /// to name one too.
     Unknown(String),
 }
 
@@ -80,13 +82,20 @@ impl Domains {
     }
 
     fn addressing_of(&self, headers: &HeaderMap) -> Addressing {
-        self.addressing(headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default())
+        self.addressing(
+            headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default(),
+        )
     }
 
     /// Classifies a request's host, and refuses an unknown one if domains are configured.
     ///
-    /// The names in the TLS certificate are accepted too. A host that matches only a wildcard stays [`Addressing::Unknown`], because the wildcard could stand for a bucket.
-    pub(crate) fn admit(&self, headers: &HeaderMap, tls: Option<&TlsCertificate>) -> S3Result<Addressing> {
+    /// The names in the TLS certificate are accepted too. A host that matches only a wildcard stays
+    /// [`Addressing::Unknown`], because the wildcard could stand for a bucket.
+    pub(crate) fn admit(
+        &self,
+        headers: &HeaderMap,
+        tls: Option<&TlsCertificate>,
+    ) -> S3Result<Addressing> {
         let name = match self.addressing_of(headers) {
             Addressing::Unknown(name) if self.are_configured => name,
             addressing => return Ok(addressing),
@@ -95,10 +104,16 @@ impl Domains {
         let certificate_names = tls.map(TlsCertificate::names).unwrap_or_default();
         if certificate_names.contains(&name) {
             Ok(Addressing::Path)
-        } else if name.split_once('.').is_some_and(|(_, parent)| certificate_names.contains(&format!("*.{parent}"))) {
+        } else if name
+            .split_once('.')
+            .is_some_and(|(_, parent)| certificate_names.contains(&format!("*.{parent}")))
+        {
             Ok(Addressing::Unknown(name))
         } else {
-            Err(s3_error!(InvalidRequest, "the host {name} is not among the `domains` of this gateway"))
+            Err(s3_error!(
+                InvalidRequest,
+                "the host {name} is not among the `domains` of this gateway"
+            ))
         }
     }
 
@@ -109,7 +124,9 @@ impl Domains {
 
     /// Returns the bucket that a request names in its host, or else in its path.
     pub(crate) fn bucket_of(&self, request: &Parts) -> Option<String> {
-        let in_path = || request.uri.path().split('/').nth(1).filter(|name| !name.is_empty()).map(str::to_owned);
+        let in_path = || {
+            request.uri.path().split('/').nth(1).filter(|name| !name.is_empty()).map(str::to_owned)
+        };
         self.bucket_of_host(request).or_else(in_path)
     }
 }
@@ -124,7 +141,8 @@ impl Addressing {
 
     /// Refuses an unknown host name that starts with one of the signer's own buckets.
     ///
-    /// Other users' buckets do not count. Otherwise any user could lock out all others by naming a bucket after the gateway.
+    /// Other users' buckets do not count. Otherwise any user could lock out all others by naming a
+    /// bucket after the gateway.
     pub(crate) async fn check(&self, context: &Context) -> S3Result<()> {
         let (Addressing::Unknown(name), Some(user)) = (self, context.user()) else { return Ok(()) };
 
@@ -132,11 +150,14 @@ impl Addressing {
         for (dot, _) in name.match_indices('.') {
             let bucket = &name[..dot];
             let domain = &name[dot + 1..];
-            if bucket.parse::<BucketName>().is_ok() && context.owner_of(bucket).await?.as_deref() == Some(user) {
+            if bucket.parse::<BucketName>().is_ok()
+                && context.owner_of(bucket).await?.as_deref() == Some(user)
+            {
                 return Err(s3_error!(
                     InvalidRequest,
-                    "the host begins with your bucket {bucket}, but {domain} is not among the `domains` of this gateway; \
-                     use path-style addresses, or ask the operator to set `domains`"
+                    "the host begins with your bucket {bucket}, but {domain} is not among the \
+                     `domains` of this gateway; use path-style addresses, or ask the operator to \
+                     set `domains`"
                 ));
             }
         }
@@ -162,8 +183,14 @@ mod tests {
     #[test]
     fn only_a_host_below_a_domain_names_a_bucket() {
         let domains = Domains::new(vec!["example.com".to_owned(), "s3.example.com".to_owned()]);
-        assert_eq!(domains.addressing("My.Photos.s3.example.com:9000"), Addressing::Host("my.photos".to_owned()));
-        assert_eq!(domains.addressing("photos.example.com.:9000"), Addressing::Host("photos".to_owned()));
+        assert_eq!(
+            domains.addressing("My.Photos.s3.example.com:9000"),
+            Addressing::Host("my.photos".to_owned())
+        );
+        assert_eq!(
+            domains.addressing("photos.example.com.:9000"),
+            Addressing::Host("photos".to_owned())
+        );
 
         for host in ["s3.example.com:9000", "example.com", "10.0.0.1", "[::1]:9000", "[::1]", ""] {
             assert_eq!(domains.addressing(host), Addressing::Path, "{host}");

@@ -1,9 +1,13 @@
 //! Caches the secrets of recently used access keys.
 //!
-//! The leader looks up the key of each request, and refuses one that was revoked or replaced. But a request uses its user's share of memory before it reaches the leader. So the cache also refreshes its entries periodically.
+//! The leader looks up the key of each request, and refuses one that was revoked or replaced. But a
+//! request uses its user's share of memory before it reaches the leader. So the cache also
+//! refreshes its entries periodically.
 
 use crate::error;
-use crate::limit::{CACHED_KEYS_MAX, KEY_CHECK_PERIOD, KEY_FETCH_PAUSE, KEY_FETCHES_MAX, PERMIT_WAIT};
+use crate::limit::{
+    CACHED_KEYS_MAX, KEY_CHECK_PERIOD, KEY_FETCH_PAUSE, KEY_FETCHES_MAX, PERMIT_WAIT,
+};
 use crate::pool::slow_down;
 use dfs_client::Client;
 use dfs_core::wire::metadata::{AccessKey, AccessKeyId};
@@ -69,7 +73,8 @@ impl KeyCache {
         id: &AccessKeyId,
         failed_salt: Option<u64>,
     ) -> S3Result<Arc<AccessKey>> {
-        let _permit = timeout(PERMIT_WAIT, self.fetching.acquire()).await.map_err(|_| slow_down())?;
+        let _permit =
+            timeout(PERMIT_WAIT, self.fetching.acquire()).await.map_err(|_| slow_down())?;
         let is_new = |key: &AccessKey| Some(key.info.salt) != failed_salt;
 
         // Another request may have fetched the key while this one waited.
@@ -94,7 +99,9 @@ impl KeyCache {
 
         match &result {
             Ok(key) => self.insert(id, Arc::clone(key)),
-            Err(error) if *error.code() == S3ErrorCode::InvalidAccessKeyId => drop(self.keys.remove(id)),
+            Err(error) if *error.code() == S3ErrorCode::InvalidAccessKeyId => {
+                drop(self.keys.remove(id))
+            }
             Err(_) => {}
         }
         result

@@ -9,8 +9,8 @@
 //! 5. `operation` executes it on behalf of the signer, unless the client has disconnected.
 //! 6. `exchange` completes the response, and `access_log` records it.
 //!
-//! `limit` lists all bounds. Deliberately absent: state that outlives the process, and checks of rights, which the metadata
-//! leader makes for each request.
+//! `limit` lists all bounds. Deliberately absent: state that outlives the process, and checks of
+//! rights, which the metadata leader makes for each request.
 
 mod access_log;
 mod admission;

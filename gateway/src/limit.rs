@@ -17,7 +17,8 @@ pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 pub(crate) const IDLE_WHEN_CROWDED: Duration = Duration::from_secs(1);
 /// How long a closing connection keeps discarding the rest of a refused body.
 ///
-/// Closing at once could reset the connection before the client reads the response (RFC 9112, section 9.6).
+/// Closing at once could reset the connection before the client reads the response (RFC 9112,
+/// section 9.6).
 pub(crate) const LINGER: Duration = Duration::from_secs(5);
 /// How long running requests may take to finish when the gateway stops.
 pub(crate) const STOP_TIME: Duration = Duration::from_secs(60);

@@ -38,7 +38,12 @@ impl GatewayMemory {
     /// Reserves memory for a transfer of `size` bytes.
     ///
     /// Waits for one chunk's worth of memory, and adds more chunks only if plenty is free.
-    pub(crate) async fn reserve(&self, user: Option<&str>, size: u64, chunk_bytes: u64) -> S3Result<TransferPermit> {
+    pub(crate) async fn reserve(
+        &self,
+        user: Option<&str>,
+        size: u64,
+        chunk_bytes: u64,
+    ) -> S3Result<TransferPermit> {
         if size <= FREE_BYTES {
             return Ok(TransferPermit { bytes: size, _reserved: None });
         }
@@ -48,7 +53,10 @@ impl GatewayMemory {
 
         let chunks_max = size.div_ceil(chunk_bytes).min(TRANSFER_CHUNKS_MAX) as u32;
         let extra_chunks = permit.grow(pages(chunk_bytes), chunks_max - 1);
-        Ok(TransferPermit { bytes: chunk_bytes * u64::from(1 + extra_chunks), _reserved: Some(Arc::new(permit)) })
+        Ok(TransferPermit {
+            bytes: chunk_bytes * u64::from(1 + extra_chunks),
+            _reserved: Some(Arc::new(permit)),
+        })
     }
 }
 

@@ -27,7 +27,9 @@ impl Metrics {
     pub(crate) fn new() -> Metrics {
         Metrics {
             requests: Family::default(),
-            durations: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 4.0, 10))),
+            durations: Family::new_with_constructor(|| {
+                Histogram::new(exponential_buckets(0.001, 4.0, 10))
+            }),
             received: Counter::default(),
             sent: Counter::default(),
             connections: dfs_transport::gauge::Gauge::default(),
@@ -35,9 +37,20 @@ impl Metrics {
     }
 
     /// Counts a finished request, and the bytes of its request and response bodies.
-    pub(crate) fn count(&self, operation: &str, status: u16, duration: Duration, received_bytes: u64, sent_bytes: u64) {
-        self.requests.get_or_create(&[("operation", operation.to_owned()), ("status", status.to_string())]).inc();
-        self.durations.get_or_create(&[("operation", operation.to_owned())]).observe(duration.as_secs_f64());
+    pub(crate) fn count(
+        &self,
+        operation: &str,
+        status: u16,
+        duration: Duration,
+        received_bytes: u64,
+        sent_bytes: u64,
+    ) {
+        self.requests
+            .get_or_create(&[("operation", operation.to_owned()), ("status", status.to_string())])
+            .inc();
+        self.durations
+            .get_or_create(&[("operation", operation.to_owned())])
+            .observe(duration.as_secs_f64());
         self.received.inc_by(received_bytes);
         self.sent.inc_by(sent_bytes);
     }
@@ -66,20 +79,52 @@ fn register_supervision(registry: &mut Registry, actors: &[ActorInfo], request_p
 
     registry.register("actor_restarts", "Restarts of failed actors", restarts);
     registry.register("actor_running", "1 if the actor runs", running);
-    registry.register("request_panics", "Requests that failed because of a bug", ConstCounter::new(request_panics));
+    registry.register(
+        "request_panics",
+        "Requests that failed because of a bug",
+        ConstCounter::new(request_panics),
+    );
 }
 
 fn register_s3(registry: &mut Registry, gateway: &Gateway) {
     let metrics = &gateway.metrics;
     let gauge = |value: u64| ConstGauge::new(value as i64);
 
-    registry.register("requests", "Finished requests by operation and HTTP status", metrics.requests.clone());
-    registry.register("request_duration_seconds", "Time until the end of the response", metrics.durations.clone());
-    registry.register("received_bytes", "Bytes in the bodies of finished requests", metrics.received.clone());
-    registry.register("sent_bytes", "Bytes in the bodies of finished responses", metrics.sent.clone());
+    registry.register(
+        "requests",
+        "Finished requests by operation and HTTP status",
+        metrics.requests.clone(),
+    );
+    registry.register(
+        "request_duration_seconds",
+        "Time until the end of the response",
+        metrics.durations.clone(),
+    );
+    registry.register(
+        "received_bytes",
+        "Bytes in the bodies of finished requests",
+        metrics.received.clone(),
+    );
+    registry.register(
+        "sent_bytes",
+        "Bytes in the bodies of finished responses",
+        metrics.sent.clone(),
+    );
 
     registry.register("connections", "Open connections", gauge(metrics.connections.value() as u64));
-    registry.register("running_requests", "Requests that are being served", gauge(gateway.requests.used()));
-    registry.register("reserved_memory_bytes", "Memory that transfers have reserved", gauge(gateway.memory.used()));
-    registry.register("key_fetches", "Requests to the leader for access keys", gateway.keys.fetches.clone());
+    registry.register(
+        "running_requests",
+        "Requests that are being served",
+        gauge(gateway.requests.used()),
+    );
+    registry.register(
+        "reserved_memory_bytes",
+        "Memory that transfers have reserved",
+        gauge(gateway.memory.used()),
+    );
+    registry.register(
+        "key_fetches",
+        "Requests to the leader for access keys",
+        gateway.keys.fetches.clone(),
+    );
 }

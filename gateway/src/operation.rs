@@ -1,7 +1,8 @@
 //! Implements the S3 operations. [`crate::api`] lists the inputs that each one supports.
 //!
-//! Each operation is an inherent method of [`Operations`], in a file below `operation/`. It gets a request whose signature is
-//! verified, and sends requests to the cluster on behalf of the signer. The leader checks the signer's rights.
+//! Each operation is an inherent method of [`Operations`], in a file below `operation/`. It gets a
+//! request whose signature is verified, and sends requests to the cluster on behalf of the signer.
+//! The leader checks the signer's rights.
 
 mod absent;
 mod acl;
@@ -38,8 +39,8 @@ pub(crate) struct Operations;
 
 /// Implements each listed method of [`s3s::S3`] with the inherent method of the same name.
 ///
-/// If the operation has an XML body, its row names the field for it. The field gets the document that the guard has checked,
-/// instead of the one that s3s has parsed.
+/// If the operation has an XML body, its row names the field for it. The field gets the document
+/// that the guard has checked, instead of the one that s3s has parsed.
 macro_rules! serve {
     ($($name:ident($input:ident $(, $field:ident: $document:ident)?) -> $output:ident;)*) => {
         #[async_trait::async_trait]

@@ -1,6 +1,7 @@
 //! Limits that all users of a gateway share: memory for transfers, and running requests.
 //!
-//! One user gets at most half of a pool, with all its keys together. Anonymous requests together get a quarter.
+//! One user gets at most half of a pool, with all its keys together. Anonymous requests together
+//! get a quarter.
 
 use crate::limit::PERMIT_WAIT;
 use dfs_transport::lock::Mutex;

@@ -47,12 +47,21 @@ pub struct Server {
 impl Server {
     /// Creates a server. `client` must have the gateway role.
     #[must_use]
-    pub fn new(gateway: Arc<Gateway>, world: World, client: Client, tls: Option<Arc<TlsCertificate>>) -> Arc<Server> {
+    pub fn new(
+        gateway: Arc<Gateway>,
+        world: World,
+        client: Client,
+        tls: Option<Arc<TlsCertificate>>,
+    ) -> Arc<Server> {
         Arc::new(Server { gateway, world, client, library: LibrarySettings::new(), tls })
     }
 
     /// Returns the context of a request with this key, on this connection.
-    pub(crate) fn context(&self, key: Option<&AccessKeyInfo>, connection: &Arc<Activity>) -> Context {
+    pub(crate) fn context(
+        &self,
+        key: Option<&AccessKeyInfo>,
+        connection: &Arc<Activity>,
+    ) -> Context {
         Context::new(&self.gateway, &self.world, &self.client, key, connection.clone())
     }
 
@@ -69,7 +78,10 @@ impl Server {
 
         stopping.send_replace(true);
         if timeout(STOP_TIME, stopping.closed()).await.is_err() {
-            tracing::warn!(connections = stopping.receiver_count(), "ending requests that have not finished");
+            tracing::warn!(
+                connections = stopping.receiver_count(),
+                "ending requests that have not finished"
+            );
         }
     }
 
@@ -84,7 +96,13 @@ impl Server {
             let slot = self.acquire_slot().await;
             let open_connection = self.gateway.metrics.connections.enter();
 
-            let serving = connection::serve(Arc::clone(self), stream, peer, tls.clone(), stopping.subscribe());
+            let serving = connection::serve(
+                Arc::clone(self),
+                stream,
+                peer,
+                tls.clone(),
+                stopping.subscribe(),
+            );
             self.world.scope.spawn_request(async move {
                 let _guards = (open_connection, slot);
                 serving.await;
@@ -142,13 +160,19 @@ impl MetricsServer {
             let mut response = plain(StatusCode::NOT_FOUND, "see /metrics\n".to_owned());
             if request.uri().path() == "/metrics" {
                 let request_panics = self.scope.task_statistics().request_panics;
-                response = plain(StatusCode::OK, metrics::encode(&self.gateway, &(self.actors)(), request_panics));
-                response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(METRICS_TYPE));
+                response = plain(
+                    StatusCode::OK,
+                    metrics::encode(&self.gateway, &(self.actors)(), request_panics),
+                );
+                response
+                    .headers_mut()
+                    .insert(header::CONTENT_TYPE, HeaderValue::from_static(METRICS_TYPE));
             }
             std::future::ready(Ok::<_, Infallible>(response))
         };
 
-        let scrape = http().keep_alive(false).serve_connection(TokioIo::new(stream), service_fn(respond));
+        let scrape =
+            http().keep_alive(false).serve_connection(TokioIo::new(stream), service_fn(respond));
         let _ = timeout(STALL, scrape).await;
     }
 }
@@ -157,7 +181,8 @@ impl MetricsServer {
 fn http() -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(STALL).max_buf_size(HEAD_BYTES_MAX);
-    // Keep a request running after its client hangs up, so that it can abort its upload and be logged.
+    // Keep a request running after its client hangs up, so that it can abort its upload and be
+    // logged.
     builder.half_close(true);
     builder
 }

@@ -52,7 +52,11 @@ pub enum TlsError {
     Unusable(#[from] rustls::Error),
 }
 
-#[allow(deprecated, reason = "ring has no post-quantum key exchange, but it is the only TLS library of this project")]
+#[allow(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but it is the only TLS library of this \
+              project"
+)]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
@@ -64,7 +68,8 @@ impl TlsFiles {
             _ => TlsError::Malformed { path: path.to_owned(), expected },
         };
 
-        let chain = CertificateDer::pem_file_iter(&self.certificate).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let chain = CertificateDer::pem_file_iter(&self.certificate)
+            .and_then(Iterator::collect::<Result<Vec<_>, _>>);
         let chain = match chain {
             Ok(chain) if !chain.is_empty() => chain,
             failure => return Err(file_error(&self.certificate, "certificate", failure.err())),
@@ -105,13 +110,16 @@ impl TlsCertificate {
             let is_usable = result.is_ok();
             match result.map(Arc::new) {
                 Ok(new_key) => {
-                    let old_key = std::mem::replace(&mut *self.current.lock(), Arc::clone(&new_key));
+                    let old_key =
+                        std::mem::replace(&mut *self.current.lock(), Arc::clone(&new_key));
                     if old_key.cert != new_key.cert {
                         tracing::info!("using a new TLS certificate");
                     }
                 }
                 // Warn only about the first of several consecutive failures.
-                Err(error) if was_usable => tracing::warn!(%error, "keeping the old TLS certificate"),
+                Err(error) if was_usable => {
+                    tracing::warn!(%error, "keeping the old TLS certificate")
+                }
                 Err(_) => {}
             }
             was_usable = is_usable;
@@ -121,13 +129,20 @@ impl TlsCertificate {
     /// Returns the certificate's host names in lower case, including wildcards (`*.…`).
     pub(crate) fn names(&self) -> Vec<String> {
         let current = Arc::clone(&self.current.lock());
-        let leaf = current.cert.first().and_then(|certificate| webpki::EndEntityCert::try_from(certificate).ok());
-        leaf.iter().flat_map(|certificate| certificate.valid_dns_names()).map(str::to_ascii_lowercase).collect()
+        let leaf = current
+            .cert
+            .first()
+            .and_then(|certificate| webpki::EndEntityCert::try_from(certificate).ok());
+        leaf.iter()
+            .flat_map(|certificate| certificate.valid_dns_names())
+            .map(str::to_ascii_lowercase)
+            .collect()
     }
 
     /// Returns an acceptor for TLS 1.2 and 1.3 that always shows the current certificate.
     pub(crate) fn acceptor(self: Arc<Self>) -> TlsAcceptor {
-        let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        let builder =
+            ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let builder = builder.expect("ring supports the default versions");
 
         let mut config = builder.with_no_client_auth().with_cert_resolver(self);

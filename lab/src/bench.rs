@@ -1,6 +1,8 @@
 //! Measures the speed and the resource usage of a running cluster.
 //!
-//! The benchmark repeats each kind of operation for some seconds, with several operations in parallel. It runs one warm-up round and then several measured rounds. All test files go into a new directory of the cluster, and are deleted at the end, even after an interruption.
+//! The benchmark repeats each kind of operation for some seconds, with several operations in
+//! parallel. It runs one warm-up round and then several measured rounds. All test files go into a
+//! new directory of the cluster, and are deleted at the end, even after an interruption.
 
 pub mod compare;
 mod floor;
@@ -42,7 +44,8 @@ pub enum Kind {
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Kind; 5] = [Kind::Upload, Kind::Download, Kind::Small, Kind::Metadata, Kind::Snapshots];
+    pub const ALL: [Kind; 5] =
+        [Kind::Upload, Kind::Download, Kind::Small, Kind::Metadata, Kind::Snapshots];
     /// The kinds that are measured by default, in this order.
     const USUAL: [Kind; 4] = [Kind::Upload, Kind::Download, Kind::Small, Kind::Metadata];
 }
@@ -66,7 +69,8 @@ pub struct Benchmark {
     pub parallel: Option<u16>,
     /// A directory on the disk that `--floor` measures.
     ///
-    /// If present, the benchmark also measures each part of an operation in isolation, such as hashing or an fsync.
+    /// If present, the benchmark also measures each part of an operation in isolation, such as
+    /// hashing or an fsync.
     pub floor: Option<PathBuf>,
 }
 
@@ -85,7 +89,8 @@ impl Benchmark {
         let client = connect()?;
         let bench = Bench::new(world, client.clone(), plan);
         let floor = self.floor.as_deref();
-        let parts = floor.map(|directory| PartsBench::new(world, directory, self.duration)).transpose()?;
+        let parts =
+            floor.map(|directory| PartsBench::new(world, directory, self.duration)).transpose()?;
 
         let measure = async {
             if self.files > 0 {
@@ -105,7 +110,10 @@ impl Benchmark {
             () = interrupt.received() => Err(Failure::interrupted()),
         };
         if cleanup_outcome.is_err() {
-            notes.tell(format_args!("files below {} are left: delete them with `dfs-cli delete -r`", bench.prefix()));
+            notes.tell(format_args!(
+                "files below {} are left: delete them with `dfs-cli delete -r`",
+                bench.prefix()
+            ));
         }
         client.close().await;
 
@@ -151,7 +159,10 @@ async fn measure(
 
         // Some kinds of work share tasks. Run each task only once per round.
         let mut task_names = BTreeSet::new();
-        let tasks = kinds.iter().flat_map(|kind| work::tasks(*kind)).filter(|task| task_names.insert(task.name()));
+        let tasks = kinds
+            .iter()
+            .flat_map(|kind| work::tasks(*kind))
+            .filter(|task| task_names.insert(task.name()));
         for (index, task) in tasks.enumerate() {
             bench.prepare(*task).await?;
             let before = Usage::now(bench.client(), &nodes).await;
@@ -169,7 +180,8 @@ async fn measure(
     }
 
     if let Some(bytes) = bench.client().largest_datagram() {
-        let uses_large_packets = bench.client().traffic().iter().any(|thread| thread.large_packet_bytes > 0);
+        let uses_large_packets =
+            bench.client().traffic().iter().any(|thread| thread.large_packet_bytes > 0);
         let packets = if uses_large_packets { ", as pieces of large packets" } else { "" };
         notes.tell(format_args!("chunks travelled in datagrams of up to {bytes} bytes{packets}"));
     }

@@ -1,9 +1,10 @@
 //! A directory with the certificates and private keys of a cluster.
 //!
-//! The certificate authority has `ca.pem` and `ca.key`. Each node or client has `ROLE-NAME.pem` and `ROLE-NAME.key`.
-//! The client of a local cluster has `client.pem` and `client.key`. Key files have mode 0600 from their creation.
-//! In a local cluster, each node's files are symbolic links into the directory of its machine.
-//! `issued/` archives replaced certificates and the certificates of client files, so that their keys can be revoked.
+//! The certificate authority has `ca.pem` and `ca.key`. Each node or client has `ROLE-NAME.pem` and
+//! `ROLE-NAME.key`. The client of a local cluster has `client.pem` and `client.key`. Key files have
+//! mode 0600 from their creation. In a local cluster, each node's files are symbolic links into the
+//! directory of its machine. `issued/` archives replaced certificates and the certificates of
+//! client files, so that their keys can be revoked.
 //!
 //! Deliberately absent: how certificates are made (`dfs_transport::authority`).
 
@@ -29,8 +30,8 @@ pub const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates that expire within this time are renewed by [`CertificateDirectory::complete`].
 const RENEW_BEFORE: Duration = DAY;
 /// The advice for an authority that has expired or expires soon.
-const NEW_AUTHORITY: &str =
-    "create a new authority with `dfs-cli certs ca`, issue all certificates again and restart all nodes";
+const NEW_AUTHORITY: &str = "create a new authority with `dfs-cli certs ca`, issue all \
+                             certificates again and restart all nodes";
 /// The subdirectory that archives issued certificates.
 const ISSUED: &str = "issued";
 /// Client name in the client certificate of a local cluster.
@@ -77,7 +78,10 @@ impl CertificateDirectory {
         self.write_authority(Authority::create_root(world))
     }
 
-    fn write_authority(&self, authority: Result<Authority, AuthorityError>) -> Result<IdentityFiles, Failure> {
+    fn write_authority(
+        &self,
+        authority: Result<Authority, AuthorityError>,
+    ) -> Result<IdentityFiles, Failure> {
         let files = self.files("ca");
         refuse_existing(&files)?;
 
@@ -99,7 +103,11 @@ impl CertificateDirectory {
         }
 
         Authority::from_pem(&read(&files.certificate)?, &read(&files.key)?).map_err(|cause| {
-            let path = if matches!(cause, AuthorityError::NotItsKey) { files.key } else { files.certificate };
+            let path = if matches!(cause, AuthorityError::NotItsKey) {
+                files.key
+            } else {
+                files.certificate
+            };
             unusable(&path, &cause)
         })
     }
@@ -111,7 +119,9 @@ impl CertificateDirectory {
         let expires = inspect(&self.files("ca").certificate)?.not_after;
 
         match authority_warning(expires, now) {
-            Some(warning) if expires <= now => return Err(Failure::new(FailureKind::LocalFile, warning)),
+            Some(warning) if expires <= now => {
+                return Err(Failure::new(FailureKind::LocalFile, warning));
+            }
             Some(warning) => self.notes.tell(format_args!("warning: {warning}")),
             None => {}
         }
@@ -121,7 +131,13 @@ impl CertificateDirectory {
     /// Issues a certificate for a node or client, with a new private key.
     ///
     /// Fails if this role and name already have a certificate.
-    pub fn issue(&self, world: &World, role: Role, name: &str, days: u32) -> Result<IdentityFiles, Failure> {
+    pub fn issue(
+        &self,
+        world: &World,
+        role: Role,
+        name: &str,
+        days: u32,
+    ) -> Result<IdentityFiles, Failure> {
         let authority = self.valid_authority(world)?;
 
         // Issue first: this validates the name before it becomes part of a path.
@@ -146,7 +162,9 @@ impl CertificateDirectory {
             if !is_root_of(&authority, &pem) {
                 continue;
             }
-            let Ok(CertificateSummary { role: Some(role), name, .. }) = describe(&pem) else { continue };
+            let Ok(CertificateSummary { role: Some(role), name, .. }) = describe(&pem) else {
+                continue;
+            };
 
             let identity = authority.issue(role, &name, DAY * days, world.wall_clock.now());
             let identity = identity.map_err(|error| Failure::new(FailureKind::Usage, error))?;
@@ -198,10 +216,15 @@ impl CertificateDirectory {
 
     /// Archives a certificate in `issued/`, and returns its summary.
     pub fn keep(&self, certificate: &str) -> Result<CertificateSummary, Failure> {
-        let summary = describe(certificate).map_err(|error| Failure::new(FailureKind::Other, error))?;
+        let summary =
+            describe(certificate).map_err(|error| Failure::new(FailureKind::Other, error))?;
         let directory = self.path.join(ISSUED);
         create_private(&directory)?;
-        local_file::replace(&directory.join(format!("{}.pem", summary.key)), certificate.as_bytes(), 0o644)?;
+        local_file::replace(
+            &directory.join(format!("{}.pem", summary.key)),
+            certificate.as_bytes(),
+            0o644,
+        )?;
         Ok(summary)
     }
 
@@ -217,7 +240,9 @@ impl CertificateDirectory {
 
         let mut summaries: Vec<_> = paths.iter().filter_map(|path| inspect(path).ok()).collect();
         summaries.retain(|summary| !summary.is_authority);
-        summaries.sort_by_cached_key(|summary| (summary.role, summary.name.clone(), summary.not_before, summary.key));
+        summaries.sort_by_cached_key(|summary| {
+            (summary.role, summary.name.clone(), summary.not_before, summary.key)
+        });
         summaries.dedup();
         Ok(summaries)
     }
@@ -239,7 +264,8 @@ impl CertificateDirectory {
         let IdentityFiles { certificate, key } = self.files(&name.to_string());
         for link in [certificate, key].iter().filter(|link| link.symlink_metadata().is_err()) {
             let target = machine.join(link.file_name().unwrap_or_default());
-            std::os::unix::fs::symlink(target, link).map_err(|cause| Failure::local_file("create", link, &cause))?;
+            std::os::unix::fs::symlink(target, link)
+                .map_err(|cause| Failure::local_file("create", link, &cause))?;
         }
         Ok(())
     }
@@ -247,7 +273,8 @@ impl CertificateDirectory {
 
 /// Returns true if `authority` signed the last certificate in `chain`.
 ///
-/// If the cluster issued a certificate itself, the chain ends with the cluster's intermediate certificate.
+/// If the cluster issued a certificate itself, the chain ends with the cluster's intermediate
+/// certificate.
 pub(crate) fn is_root_of(authority: &Authority, chain: &str) -> bool {
     chain.rfind("-----BEGIN").is_some_and(|last| authority.has_issued(&chain[last..]))
 }
@@ -260,7 +287,8 @@ pub(crate) fn create_private(directory: &Path) -> Result<(), Failure> {
 
 /// Returns the paths of the PEM files in a directory, sorted.
 fn pem_files(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
-    let entries = std::fs::read_dir(directory).map_err(|cause| Failure::local_file("read", directory, &cause))?;
+    let entries = std::fs::read_dir(directory)
+        .map_err(|cause| Failure::local_file("read", directory, &cause))?;
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|kind| kind == "pem"));
     paths.sort();
@@ -303,9 +331,13 @@ fn unusable(path: &Path, cause: &AuthorityError) -> Failure {
 
 /// Fails if the certificate or the key already exists.
 fn refuse_existing(files: &IdentityFiles) -> Result<(), Failure> {
-    match [&files.certificate, &files.key].into_iter().find(|path| path.symlink_metadata().is_ok()) {
-        Some(path) => Err(Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))
-            .hint("remove it first, or use another directory with --dir")),
+    match [&files.certificate, &files.key].into_iter().find(|path| path.symlink_metadata().is_ok())
+    {
+        Some(path) => Err(Failure::new(
+            FailureKind::AlreadyExists,
+            format_args!("{} already exists", path.display()),
+        )
+        .hint("remove it first, or use another directory with --dir")),
         None => Ok(()),
     }
 }
@@ -323,7 +355,9 @@ mod tests {
         let own = tempfile::tempdir().unwrap();
         let other = tempfile::tempdir().unwrap();
         for directory in [&own, &other] {
-            CertificateDirectory::new(directory.path(), Notes(|_| ())).complete(&world, []).unwrap();
+            CertificateDirectory::new(directory.path(), Notes(|_| ()))
+                .complete(&world, [])
+                .unwrap();
         }
         std::fs::copy(other.path().join("client.pem"), own.path().join("stranger.pem")).unwrap();
 
@@ -350,7 +384,8 @@ mod tests {
 
         let ca = directory.files("ca").certificate;
         let end = inspect(&ca).unwrap().not_after;
-        let at = |now| World { wall_clock: std::sync::Arc::new(StoppedClock(now)), ..world.clone() };
+        let at =
+            |now| World { wall_clock: std::sync::Arc::new(StoppedClock(now)), ..world.clone() };
 
         let soon = WallTime(end.0 - 1000);
         directory.renew(&at(soon), 365).unwrap();
@@ -358,8 +393,20 @@ mod tests {
         assert!(warning.contains("of the authority is valid only until"), "{warning}");
         assert_eq!(authority_warning(end, world.wall_clock.now()), None);
 
-        assert!(directory.renew(&at(end), 365).unwrap_err().message.contains("of the authority expired"));
-        assert!(directory.issue(&at(end), Role::Client, "me", 365).unwrap_err().message.contains("authority expired"));
+        assert!(
+            directory
+                .renew(&at(end), 365)
+                .unwrap_err()
+                .message
+                .contains("of the authority expired")
+        );
+        assert!(
+            directory
+                .issue(&at(end), Role::Client, "me", 365)
+                .unwrap_err()
+                .message
+                .contains("authority expired")
+        );
     }
 
     #[tokio::test]
@@ -378,7 +425,8 @@ mod tests {
         assert_eq!(directory.path.metadata().unwrap().permissions().mode() & 0o777, 0o700);
 
         let files = directory.files("metadata-1");
-        let load = || Identity::load(&directory.files("ca").certificate, &files.certificate, &files.key);
+        let load =
+            || Identity::load(&directory.files("ca").certificate, &files.certificate, &files.key);
         load().unwrap();
         std::fs::set_permissions(&files.key, std::fs::Permissions::from_mode(0o640)).unwrap();
         assert!(load().unwrap_err().to_string().contains("chmod 600"));
@@ -393,7 +441,10 @@ mod tests {
         assert_eq!(no_authority.kind, FailureKind::NotFound);
 
         directory.create_authority(&world).unwrap();
-        assert_eq!(directory.create_authority(&world).unwrap_err().kind, FailureKind::AlreadyExists);
+        assert_eq!(
+            directory.create_authority(&world).unwrap_err().kind,
+            FailureKind::AlreadyExists
+        );
 
         directory.issue(&world, Role::Client, "me", 365).unwrap();
         let duplicate = directory.issue(&world, Role::Client, "me", 365).unwrap_err();

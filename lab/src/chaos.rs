@@ -109,11 +109,19 @@ impl Chaos {
     /// Injects the faults, undoes them, and checks the workload's files.
     ///
     /// Returns the verdict, and the error that cut the experiment short, if there was one.
-    pub async fn inject(&self, world: &World, launcher: &Launcher) -> Result<(Verdict, Result<(), Failure>), Failure> {
+    pub async fn inject(
+        &self,
+        world: &World,
+        launcher: &Launcher,
+    ) -> Result<(Verdict, Result<(), Failure>), Failure> {
         let _lock = launcher.lock_faults()?;
         let mut interrupt = Interrupt::listen()?;
         let seed = self.seed.unwrap_or_else(|| world.entropy.number() % 1_000_000);
-        let workload = Workload::new(world, launcher.client(ClientSettings::default())?, launcher.program.notes);
+        let workload = Workload::new(
+            world,
+            launcher.client(ClientSettings::default())?,
+            launcher.program.notes,
+        );
         let experiments = Experiments::new(launcher, &workload)?;
 
         tokio::select! {
@@ -168,7 +176,12 @@ async fn tour(experiments: &Experiments<'_>, seed: u64, time: Duration) -> Resul
     let mut storage_deck = Vec::new();
     let draw = |deck: &mut Vec<Fault>, role, random: &mut ChaCha8Rng| {
         if deck.is_empty() {
-            deck.extend(Fault::ALL.map(|(fault, _)| fault).into_iter().filter(|fault| fault.applies_to(role)));
+            deck.extend(
+                Fault::ALL
+                    .map(|(fault, _)| fault)
+                    .into_iter()
+                    .filter(|fault| fault.applies_to(role)),
+            );
         }
         deck.swap_remove(random_below(random, deck.len()))
     };

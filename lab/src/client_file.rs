@@ -1,6 +1,7 @@
 //! Issues client files with a certificate authority that the operator manages.
 //!
-//! A file is prepared first and written later, so that a command can check everything before it changes the cluster.
+//! A file is prepared first and written later, so that a command can check everything before it
+//! changes the cluster.
 
 use crate::certificate::{CertificateDirectory, DAY, is_root_of};
 use dfs_client::cluster::{ClusterFile, Pem};
@@ -55,10 +56,13 @@ impl ClientFileRequest {
         let authority = directory.valid_authority(world)?;
 
         let ca = admin_file.ca.read(IdentityPart::Authority).map_err(ClientError::from)?;
-        let admin_chain = admin_file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?;
+        let admin_chain =
+            admin_file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?;
         if !is_root_of(&authority, &admin_chain) {
-            let message = format!("the authority in {} is not that of this cluster", ca_dir.display());
-            return Err(Failure::new(FailureKind::Usage, message).hint("choose another directory with --ca-dir"));
+            let message =
+                format!("the authority in {} is not that of this cluster", ca_dir.display());
+            return Err(Failure::new(FailureKind::Usage, message)
+                .hint("choose another directory with --ca-dir"));
         }
 
         // Issue first: this validates the name before it becomes part of a path.
@@ -71,7 +75,14 @@ impl ClientFileRequest {
         let ca = Pem::Text(ca);
         let certificate = Pem::Text(identity.certificate_pem);
         let key = Pem::Text(identity.key_pem);
-        let file = ClusterFile { path, cluster: Some(cluster), addresses: admin_file.addresses, ca, certificate, key };
+        let file = ClusterFile {
+            path,
+            cluster: Some(cluster),
+            addresses: admin_file.addresses,
+            ca,
+            certificate,
+            key,
+        };
         Ok(PreparedClientFile { file, directory })
     }
 }
@@ -98,7 +109,11 @@ impl PreparedClientFile {
     /// Registers the key in the cluster, which records who made it, and writes the client file.
     pub async fn issue(self, client: &Client) -> Result<IssuedClientFile, Failure> {
         let identity = self.file.identity().map_err(ClientError::from)?;
-        let holder = KeyHolder { role: identity.peer().role, name: identity.peer().name.clone(), host: None };
+        let holder = KeyHolder {
+            role: identity.peer().role,
+            name: identity.peer().name.clone(),
+            host: None,
+        };
         client.admin().admit_key(identity.key_id(), Some(holder)).await?;
         self.write()
     }
@@ -108,12 +123,15 @@ impl PreparedClientFile {
     /// Archives the certificate, but not the key, in the authority's directory.
     pub fn write(self) -> Result<IssuedClientFile, Failure> {
         let PreparedClientFile { file, directory } = self;
-        let summary = directory.keep(&file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?)?;
+        let summary = directory
+            .keep(&file.certificate.read(IdentityPart::Certificate).map_err(ClientError::from)?)?;
 
-        let values = toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
+        let values =
+            toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
         let text = format!(
-            "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n\
-             # Use it with `dfs-cli … --cluster FILE`, or give it a name with `dfs-cli cluster add NAME FILE`.\n{values}",
+            "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n# \
+             Use it with `dfs-cli … --cluster FILE`, or give it a name with `dfs-cli cluster add \
+             NAME FILE`.\n{values}",
             summary.name, summary.key
         );
         local_file::replace(&file.path, text.as_bytes(), 0o600)?;
@@ -143,12 +161,16 @@ pub fn authority_directory(file: &ClusterFile) -> Option<PathBuf> {
 /// Fails unless a new file can be created at `path`.
 fn check_free(path: &Path) -> Result<(), Failure> {
     if path.symlink_metadata().is_ok() {
-        return Err(Failure::new(FailureKind::AlreadyExists, format_args!("{} already exists", path.display()))
-            .hint("choose another file with --output"));
+        return Err(Failure::new(
+            FailureKind::AlreadyExists,
+            format_args!("{} already exists", path.display()),
+        )
+        .hint("choose another file with --output"));
     }
     check_writable(local_file::directory_of(path))
 }
 
 fn check_writable(directory: &Path) -> Result<(), Failure> {
-    access(directory, Access::WRITE_OK).map_err(|cause| Failure::local_file("write to", directory, &cause.into()))
+    access(directory, Access::WRITE_OK)
+        .map_err(|cause| Failure::local_file("write to", directory, &cause.into()))
 }

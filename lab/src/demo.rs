@@ -1,8 +1,10 @@
 //! The demo: a local cluster stores a file, loses two nodes, and returns the file intact.
 //!
-//! The demo kills the metadata leader and a storage node. It also restores an overwritten file from a snapshot, and reads it through the S3 gateway.
+//! The demo kills the metadata leader and a storage node. It also restores an overwritten file from
+//! a snapshot, and reads it through the S3 gateway.
 //!
-//! It uses only the launcher, the client library and S3. The cluster's processes exit with the demo, even if the demo is killed. Their files are deleted too, unless the demo was killed.
+//! It uses only the launcher, the client library and S3. The cluster's processes exit with the
+//! demo, even if the demo is killed. Their files are deleted too, unless the demo was killed.
 
 mod journal;
 
@@ -11,7 +13,9 @@ use crate::s3::{Connection, Request};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{Links, to_read};
 use dfs_client::report::words::speed_summary;
-use dfs_client::{Client, ClientSettings, DownloadRequest, FileSource, Progress, RollbackRequest, UploadRequest};
+use dfs_client::{
+    Client, ClientSettings, DownloadRequest, FileSource, Progress, RollbackRequest, UploadRequest,
+};
 use dfs_core::checksum::Digest;
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
@@ -113,8 +117,12 @@ async fn play(
     let leader = NodeName::metadata(client.admin().status().await?.leader.node);
     let nodes = client.admin().nodes().await?.storage;
     let fullest = nodes.iter().max_by_key(|node| node.load.map_or(0, |load| load.chunk_count));
-    let fullest = fullest.ok_or_else(|| Failure::new(FailureKind::Other, "the cluster has no storage node"))?;
-    for (name, role) in [(leader, "the metadata leader"), (NodeName::storage(fullest.address.node), "a storage node")] {
+    let fullest = fullest
+        .ok_or_else(|| Failure::new(FailureKind::Other, "the cluster has no storage node"))?;
+    for (name, role) in [
+        (leader, "the metadata leader"),
+        (NodeName::storage(fullest.address.node), "a storage node"),
+    ] {
         let start = Instant::now();
         launcher.kill(name).await?;
         journal.add("kill", format!("{name}, {role}"), start);
@@ -128,8 +136,8 @@ async fn play(
     download(world, &client, name, &copy, expected, journal).await?;
 
     // Show that writes, snapshots and S3 also work without the killed nodes.
-    let second_name =
-        FileName::new(format!("{DEGRADED}/{name}")).map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let second_name = FileName::new(format!("{DEGRADED}/{name}"))
+        .map_err(|error| Failure::new(FailureKind::Other, error))?;
     upload(world, &client, file, &second_name, journal).await?;
     overwrite_and_restore(&client, &second_name, journal).await?;
     download(world, &client, &second_name, &copy, expected, journal).await?;
@@ -140,7 +148,11 @@ async fn play(
 }
 
 /// Takes a snapshot, overwrites the beginning of a file in place, and restores the snapshot.
-async fn overwrite_and_restore(client: &Client, name: &FileName, journal: &mut Journal) -> Result<(), Failure> {
+async fn overwrite_and_restore(
+    client: &Client,
+    name: &FileName,
+    journal: &mut Journal,
+) -> Result<(), Failure> {
     let start = Instant::now();
     let snapshots = client.snapshots(FileName::new(DEGRADED).ok());
     let snapshot = snapshots.create("intact").await?;
@@ -149,7 +161,11 @@ async fn overwrite_and_restore(client: &Client, name: &FileName, journal: &mut J
     let start = Instant::now();
     let file = client.tree().stat(name.clone()).await?;
     client.overwrite(&file, 0, &[b'X'; OVERWRITTEN_BYTES][..]).await?;
-    journal.add("damage", format!("{name}: {} are overwritten in place", ByteCount(OVERWRITTEN_BYTES as u64)), start);
+    journal.add(
+        "damage",
+        format!("{name}: {} are overwritten in place", ByteCount(OVERWRITTEN_BYTES as u64)),
+        start,
+    );
 
     let start = Instant::now();
     let request = RollbackRequest { snapshot: snapshot.name, part: None, to: None };
@@ -177,7 +193,13 @@ async fn get_object(
     let owner = Some(DEV_USER.to_owned());
     client
         .buckets()
-        .create(&CreateBucket { name: bucket, owner, adopts: true, has_locking: false, acl: BucketAcl::new() })
+        .create(&CreateBucket {
+            name: bucket,
+            owner,
+            adopts: true,
+            has_locking: false,
+            acl: BucketAcl::new(),
+        })
         .await?;
 
     let mut hasher = Sha256::new();
@@ -218,8 +240,13 @@ async fn upload(
 
     let progress = (journal.new_progress)("uploading", &name.to_string());
     let request = UploadRequest::new(name.clone(), world.wall_clock.now());
-    let stored_file = client.upload(source, UploadRequest { progress: &*progress, ..request }).await?;
-    journal.add("upload", format!("{name}: {}", speed_summary(stored_file.size, start.elapsed())), start);
+    let stored_file =
+        client.upload(source, UploadRequest { progress: &*progress, ..request }).await?;
+    journal.add(
+        "upload",
+        format!("{name}: {}", speed_summary(stored_file.size, start.elapsed())),
+        start,
+    );
     Ok(())
 }
 
@@ -242,10 +269,17 @@ async fn download(
     let digest = sha256(world, copy).await?;
     std::fs::remove_file(copy).map_err(|cause| Failure::local_file("remove", copy, &cause))?;
     if digest != expected {
-        return Err(Failure::new(FailureKind::Integrity, format_args!("the bytes of {name} have changed")));
+        return Err(Failure::new(
+            FailureKind::Integrity,
+            format_args!("the bytes of {name} have changed"),
+        ));
     }
 
-    journal.add("download", format!("{name}: {}; SHA-256 is identical", speed_summary(file.size, duration)), start);
+    journal.add(
+        "download",
+        format!("{name}: {}; SHA-256 is identical", speed_summary(file.size, duration)),
+        start,
+    );
     Ok(())
 }
 
@@ -264,8 +298,11 @@ async fn sha256(world: &World, path: &Path) -> Result<Digest, Failure> {
         }
     };
 
-    let result =
-        world.scope.blocking(hash).await.map_err(|_| Failure::new(FailureKind::Other, "the demo was stopped"))?;
+    let result = world
+        .scope
+        .blocking(hash)
+        .await
+        .map_err(|_| Failure::new(FailureKind::Other, "the demo was stopped"))?;
     result.map_err(|cause: std::io::Error| Failure::local_file("read", path, &cause))
 }
 

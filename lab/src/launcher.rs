@@ -1,9 +1,11 @@
 //! Starts, watches and stops a local cluster of real processes.
 //!
-//! A local cluster is made with `init` and `join` of [`dfs_machine`], and the service of each machine starts its nodes.
+//! A local cluster is made with `init` and `join` of [`dfs_machine`], and the service of each
+//! machine starts its nodes.
 //!
-//! Owns a cluster directory ([`Layout`]) and the processes named by the pid files in it. Commands lock the directory
-//! before they change it. A launcher can stop nodes that another launcher has started.
+//! Owns a cluster directory ([`Layout`]) and the processes named by the pid files in it. Commands
+//! lock the directory before they change it. A launcher can stop nodes that another launcher has
+//! started.
 //!
 //! Deliberately absent: output to the user.
 
@@ -44,8 +46,8 @@ use std::time::Duration;
 
 /// Maximum time for the next node to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum time that a command waits for the lock of a cluster directory. Another `cluster up` may hold the lock until
-/// its cluster is ready.
+/// Maximum time that a command waits for the lock of a cluster directory. Another `cluster up` may
+/// hold the lock until its cluster is ready.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A node of a local cluster.
@@ -93,9 +95,15 @@ impl Launcher {
     /// Creates a launcher for a cluster directory, which need not exist yet.
     ///
     /// If `end_with_parent` is false, the nodes keep running after this process exits.
-    pub fn new(world: &World, directory: &Path, end_with_parent: bool, program: Program) -> Result<Launcher, Failure> {
+    pub fn new(
+        world: &World,
+        directory: &Path,
+        end_with_parent: bool,
+        program: Program,
+    ) -> Result<Launcher, Failure> {
         let own_path = Path::new("/proc/self/exe");
-        let executable = std::env::current_exe().map_err(|cause| Failure::local_file("find", own_path, &cause))?;
+        let executable = std::env::current_exe()
+            .map_err(|cause| Failure::local_file("find", own_path, &cause))?;
         let layout = Layout::of(directory)?;
 
         Ok(Launcher {
@@ -117,9 +125,13 @@ impl Launcher {
 
     /// Starts all nodes that are not running, and waits until they are ready.
     ///
-    /// A node may fail to start as long as the cluster works without it. The cluster needs a write quorum of storage nodes and a majority of the metadata nodes. Its first start needs all metadata nodes.
+    /// A node may fail to start as long as the cluster works without it. The cluster needs a write
+    /// quorum of storage nodes and a majority of the metadata nodes. Its first start needs all
+    /// metadata nodes.
     ///
-    /// An existing cluster can gain gateways, but no other nodes. A cluster with a gateway gets the user [`DEV_USER`]. After an error or a cancellation, some nodes may be running: see [`Launcher::stop_started`].
+    /// An existing cluster can gain gateways, but no other nodes. A cluster with a gateway gets the
+    /// user [`DEV_USER`]. After an error or a cancellation, some nodes may be running: see
+    /// [`Launcher::stop_started`].
     pub async fn up(&self, requested: RequestedShape) -> Result<ReadyCluster, Failure> {
         // Refuse an invalid shape before creating the directory.
         let new_shape = requested.or(Shape::default());
@@ -151,7 +163,8 @@ impl Launcher {
         hosts.enrol(&client, &mut starts).await?;
         let names: Vec<_> = shape.names().collect();
         hosts.start(&names, &mut starts).await?;
-        self.wait_until_ready(&client, names, &starts, |name, failure| missing.add(name, failure)).await?;
+        self.wait_until_ready(&client, names, &starts, |name, failure| missing.add(name, failure))
+            .await?;
         hosts.restore_issuer().await;
 
         if is_new {
@@ -176,10 +189,15 @@ impl Launcher {
         let metadata = old.metadata();
         let storage = old.storage();
         let gateways = old.gateways();
-        let hosts = if new.hosts() == old.hosts() { String::new() } else { format!(" --hosts {}", old.hosts()) };
+        let hosts = if new.hosts() == old.hosts() {
+            String::new()
+        } else {
+            format!(" --hosts {}", old.hosts())
+        };
         let message = format!("the cluster in {} has {old}", self.layout.root().display());
         Err(Failure::new(FailureKind::Usage, message).hint(format_args!(
-            "use -m {metadata} -s {storage} -g {gateways}{hosts}, or another name or directory with --cluster"
+            "use -m {metadata} -s {storage} -g {gateways}{hosts}, or another name or directory \
+             with --cluster"
         )))
     }
 
@@ -188,13 +206,17 @@ impl Launcher {
     /// Fails if the cluster directory contains files other than the lock.
     fn create_record(&self, shape: Shape) -> Result<ClusterRecord, Failure> {
         if !self.layout.is_empty()? {
-            let message = format!("{} contains other files and no cluster", self.layout.root().display());
-            return Err(
-                Failure::new(FailureKind::AlreadyExists, message).hint("use another name or directory with --cluster")
-            );
+            let message =
+                format!("{} contains other files and no cluster", self.layout.root().display());
+            return Err(Failure::new(FailureKind::AlreadyExists, message)
+                .hint("use another name or directory with --cluster"));
         }
 
-        let record = ClusterRecord { shape, ports: self.choose_ports(shape, BTreeMap::new())?, cluster: None };
+        let record = ClusterRecord {
+            shape,
+            ports: self.choose_ports(shape, BTreeMap::new())?,
+            cluster: None,
+        };
         record.write(&self.layout.record())?;
         Ok(record)
     }
@@ -219,8 +241,11 @@ impl Launcher {
     /// Reads `cluster.toml`. Fails if the directory has no cluster.
     fn record(&self) -> Result<ClusterRecord, Failure> {
         ClusterRecord::read(&self.layout.record())?.ok_or_else(|| {
-            Failure::new(FailureKind::NotFound, format_args!("there is no cluster in {}", self.layout.root().display()))
-                .hint("start one with `dfs-cli cluster up`, or choose another with --cluster")
+            Failure::new(
+                FailureKind::NotFound,
+                format_args!("there is no cluster in {}", self.layout.root().display()),
+            )
+            .hint("start one with `dfs-cli cluster up`, or choose another with --cluster")
         })
     }
 
@@ -232,7 +257,8 @@ impl Launcher {
         }
 
         let message = format!("there is no node {name}: the cluster has {}", record.shape);
-        Err(Failure::new(FailureKind::NotFound, message).hint("`dfs-cli cluster status` lists all nodes"))
+        Err(Failure::new(FailureKind::NotFound, message)
+            .hint("`dfs-cli cluster status` lists all nodes"))
     }
 
     /// Returns the last `count` lines of a node's log.
@@ -296,15 +322,20 @@ impl Launcher {
             return Launcher::new(world, path, false, program);
         }
 
-        let path = std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))?;
+        let path =
+            std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))?;
         let layout = Layout::of(path.parent().unwrap_or(&path))?;
-        // Accept only the cluster's own client file. Another file in its directory may describe a different cluster.
+        // Accept only the cluster's own client file. Another file in its directory may describe a
+        // different cluster.
         if layout.client() == path && layout.record().exists() {
             return Launcher::new(world, layout.root(), false, program);
         }
 
-        Err(Failure::new(FailureKind::Usage, format_args!("{} does not belong to a local cluster", path.display()))
-            .hint("choose the directory of a local cluster with --cluster, or unset DFS_CLUSTER"))
+        Err(Failure::new(
+            FailureKind::Usage,
+            format_args!("{} does not belong to a local cluster", path.display()),
+        )
+        .hint("choose the directory of a local cluster with --cluster, or unset DFS_CLUSTER"))
     }
 }
 

@@ -1,6 +1,8 @@
-//! Local clusters of real processes, and what runs on them: the demo, injected faults, and benchmarks.
+//! Local clusters of real processes, and what runs on them: the demo, injected faults, and
+//! benchmarks.
 //!
-//! Deliberately absent: arguments, output and exit codes. Progress goes to the [`Notes`](dfs_machine::Notes) of the caller.
+//! Deliberately absent: arguments, output and exit codes. Progress goes to the
+//! [`Notes`](dfs_machine::Notes) of the caller.
 
 pub mod bench;
 pub mod certificate;

@@ -1,7 +1,7 @@
 //! A small S3 client for `s3 presign`, `bench s3` and the demo: Signature Version 4, and HTTP/1.1.
 //!
-//! Deliberately absent: TLS, virtual hosts and retries. Requests go only to gateways of local clusters; URLs can be signed
-//! for any gateway.
+//! Deliberately absent: TLS, virtual hosts and retries. Requests go only to gateways of local
+//! clusters; URLs can be signed for any gateway.
 
 mod connection;
 mod endpoint;
@@ -53,7 +53,8 @@ impl Credentials {
 
 /// Quotes a word for a POSIX shell, if that is necessary.
 fn quoted(word: &str) -> String {
-    let is_safe = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-./:=_".contains(&byte));
+    let is_safe =
+        word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-./:=_".contains(&byte));
     if is_safe { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
@@ -63,8 +64,10 @@ mod tests {
 
     #[test]
     fn a_shell_does_not_interpret_a_secret() {
-        let credentials = Credentials { id: "key".parse().unwrap(), secret: "$(false)'`;*".parse().unwrap() };
-        let script = credentials.exports("http://[::1]:9000") + r#"echo "$AWS_ENDPOINT_URL $AWS_SECRET_ACCESS_KEY""#;
+        let credentials =
+            Credentials { id: "key".parse().unwrap(), secret: "$(false)'`;*".parse().unwrap() };
+        let script = credentials.exports("http://[::1]:9000")
+            + r#"echo "$AWS_ENDPOINT_URL $AWS_SECRET_ACCESS_KEY""#;
         let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
         assert_eq!(output.stdout, b"http://[::1]:9000 $(false)'`;*\n");
     }

@@ -1,6 +1,7 @@
 //! Changes a machine's own address, or its list of metadata node addresses.
 //!
-//! This needs no contact with the cluster: the nodes restart and report their new addresses themselves.
+//! This needs no contact with the cluster: the nodes restart and report their new addresses
+//! themselves.
 
 use crate::directory::MachineDirectory;
 use crate::file::MachineFile;
@@ -43,7 +44,10 @@ impl AddressChange {
             if file.listen != new_address && !self.is_translated {
                 return Err(Failure::new(
                     FailureKind::Usage,
-                    format_args!("this machine has {}, and not {new_address}", network::own_addresses()),
+                    format_args!(
+                        "this machine has {}, and not {new_address}",
+                        network::own_addresses()
+                    ),
                 )
                 .hint("give one of these; behind NAT, add --nat"));
             }
@@ -77,14 +81,16 @@ impl AddressChange {
 
         let has_updated_client = directory.privileges.as_caller(|| {
             let Some(path) = client else { return Ok(false) };
-            let is_same_cluster =
-                ClusterFile::find(path).is_ok_and(|client_file| client_file.cluster == Some(file.cluster));
+            let is_same_cluster = ClusterFile::find(path)
+                .is_ok_and(|client_file| client_file.cluster == Some(file.cluster));
             if !is_same_cluster {
                 return Ok(false);
             }
 
-            ClusterFile::update(path, |client_file| update_metadata_addresses(&mut client_file.addresses))
-                .map_err(|error| Failure::new(FailureKind::LocalFile, error))?;
+            ClusterFile::update(path, |client_file| {
+                update_metadata_addresses(&mut client_file.addresses)
+            })
+            .map_err(|error| Failure::new(FailureKind::LocalFile, error))?;
             Ok(true)
         })?;
         Ok((file, has_updated_client))
@@ -93,7 +99,8 @@ impl AddressChange {
 
 /// Replaces `old_address` with `file.listen` in all settings whose names end in `listen`.
 fn update_listen_settings(file: &mut MachineFile, old_address: IpAddr) {
-    let tables = [&mut file.settings.metadata, &mut file.settings.storage, &mut file.settings.gateway];
+    let tables =
+        [&mut file.settings.metadata, &mut file.settings.storage, &mut file.settings.gateway];
 
     for (_, value) in tables.into_iter().flatten().filter(|(key, _)| key.ends_with("listen")) {
         let Some(text) = value.as_str() else { continue };

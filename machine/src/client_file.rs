@@ -20,7 +20,8 @@ pub fn prepare(path: &Path) -> Result<(), Failure> {
     let cannot_write = |cause: std::io::Error| Failure::local_file("write to", directory, &cause);
 
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(cannot_write)?;
-    accessat(CWD, directory, Access::WRITE_OK, AtFlags::EACCESS).map_err(|errno| cannot_write(errno.into()))
+    accessat(CWD, directory, Access::WRITE_OK, AtFlags::EACCESS)
+        .map_err(|errno| cannot_write(errno.into()))
 }
 
 /// Returns the error for a client file that already exists.
@@ -48,8 +49,8 @@ pub fn write(
 
     let values = toml::to_string(&file).map_err(|error| Failure::new(FailureKind::Other, error))?;
     let text = format!(
-        "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n\
-         # Commands renew its certificate and its addresses by themselves.\n{values}",
+        "# The client file of {}, with the private key {}. Keep it secret, with mode 0600.\n# \
+         Commands renew its certificate and its addresses by themselves.\n{values}",
         identity.peer().name,
         identity.key_id()
     );
@@ -58,10 +59,13 @@ pub fn write(
 
 /// Ties the client's key to this host, so that removing the host revokes the key.
 ///
-/// Does nothing unless this user can read the directory `machine`, and the machine is a host of `cluster`.
+/// Does nothing unless this user can read the directory `machine`, and the machine is a host of
+/// `cluster`.
 pub async fn record_host(client: &Client, machine: &Path, cluster: ClusterId, notes: Notes) {
     let Some(host) = host_in(machine, cluster) else { return };
     if let Err(error) = client.admin().set_key_host(&host).await {
-        notes.tell(format_args!("warning: this key will not end when the host {host} is removed: {error}"));
+        notes.tell(format_args!(
+            "warning: this key will not end when the host {host} is removed: {error}"
+        ));
     }
 }

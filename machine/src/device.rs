@@ -13,13 +13,15 @@ pub const EXTENSION: &str = "device";
 /// The sysfs attributes that may hold a disk's serial number, each with its header length.
 ///
 /// `vpd_pg80` is the SCSI page "Unit Serial Number" (SPC-4, section 7.8.18).
-const SERIALS: [(&str, usize); 4] = [("serial", 0), ("device/serial", 0), ("device/vpd_pg80", 4), ("device/wwid", 0)];
+const SERIALS: [(&str, usize); 4] =
+    [("serial", 0), ("device/serial", 0), ("device/vpd_pg80", 4), ("device/wwid", 0)];
 
 /// Records which devices hold the node's `data` directory.
 pub fn record(machine: &MachineDirectory, node: NodeName, data: &Path) -> Result<(), Failure> {
     let system = &*machine.system;
     let disks = system.file_system(data).map(|file_system| file_system.disks).unwrap_or_default();
-    let text = disks.iter().filter_map(|disk| describe(system, disk)).collect::<Vec<_>>().join("; ");
+    let text =
+        disks.iter().filter_map(|disk| describe(system, disk)).collect::<Vec<_>>().join("; ");
 
     if text == recorded(machine, node) {
         return Ok(());
@@ -43,8 +45,12 @@ fn describe(system: &dyn System, disk: &Path) -> Option<String> {
 
     for (attribute, header_bytes) in SERIALS {
         let Ok(bytes) = system.read(&disk.join(attribute)) else { continue };
-        let serial: String =
-            bytes.into_iter().skip(header_bytes).filter(u8::is_ascii_graphic).map(char::from).collect();
+        let serial: String = bytes
+            .into_iter()
+            .skip(header_bytes)
+            .filter(u8::is_ascii_graphic)
+            .map(char::from)
+            .collect();
         if !serial.is_empty() {
             return Some(format!("/dev/{name}, serial number {serial}"));
         }

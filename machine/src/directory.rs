@@ -64,9 +64,11 @@ impl MachineDirectory {
         match path.metadata() {
             Err(cause) if cause.kind() == ErrorKind::NotFound => Err(not_joined(&path)),
             Err(cause) => Err(Failure::local_file("read", &path, &cause)),
-            Ok(metadata) => {
-                MachineDirectory::enter(path, Owner { user: metadata.uid(), group: metadata.gid() }, program)
-            }
+            Ok(metadata) => MachineDirectory::enter(
+                path,
+                Owner { user: metadata.uid(), group: metadata.gid() },
+                program,
+            ),
         }
     }
 
@@ -93,12 +95,18 @@ impl MachineDirectory {
     fn enter(path: PathBuf, owner: Owner, program: Program) -> Result<MachineDirectory, Failure> {
         let caller = Owner::of_process();
         if caller.user != 0 && caller.user != owner.user {
-            let message = format!("{} belongs to the user {}", path.display(), user_name(owner.user));
+            let message =
+                format!("{} belongs to the user {}", path.display(), user_name(owner.user));
             return Err(Failure::new(FailureKind::Denied, message)
                 .hint("run this as root, or choose another directory with --dir"));
         }
 
-        Ok(MachineDirectory { path, privileges: Privileges::lower(owner)?, program, system: Arc::new(Linux) })
+        Ok(MachineDirectory {
+            path,
+            privileges: Privileges::lower(owner)?,
+            program,
+            system: Arc::new(Linux),
+        })
     }
 
     /// Returns the directory at `path` on the given `system`, without switching users.
@@ -144,14 +152,20 @@ impl MachineDirectory {
             return outcome;
         }
 
-        self.note(format_args!("waiting for another command that has locked {}", lock.path.display()));
+        self.note(format_args!(
+            "waiting for another command that has locked {}",
+            lock.path.display()
+        ));
         lock.acquire().await
     }
 
     /// Takes the [lock](MachineDirectory::lock), and reads `machine.toml` again.
     ///
     /// Fails if the machine has left its cluster since `earlier_file` was read.
-    pub async fn lock_and_read(&self, earlier_file: &MachineFile) -> Result<(Lock, MachineFile), Failure> {
+    pub async fn lock_and_read(
+        &self,
+        earlier_file: &MachineFile,
+    ) -> Result<(Lock, MachineFile), Failure> {
         let lock = self.lock().await?;
         let file = self.read()?;
         if !file.is_same_host(earlier_file) {
@@ -183,9 +197,13 @@ impl MachineDirectory {
         let Some(text) = read_text(&*self.system, &path)? else { return Ok(None) };
 
         toml::from_str(&text).map(Some).map_err(|error| {
-            let text_before_error = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            let text_before_error =
+                error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             let line = text_before_error.matches('\n').count() + 1;
-            Failure::new(FailureKind::Usage, format_args!("{}, line {line}: {}", path.display(), error.message()))
+            Failure::new(
+                FailureKind::Usage,
+                format_args!("{}, line {line}: {}", path.display(), error.message()),
+            )
         })
     }
 
@@ -198,20 +216,28 @@ impl MachineDirectory {
     /// Fails while `init` has not finished.
     pub fn check_initialised(&self) -> Result<(), Failure> {
         if self.system.has(&self.path(INITIALISING)) {
-            return Err(Failure::new(FailureKind::NotFound, "`dfs-cli init` has not finished on this machine")
-                .hint("run it again"));
+            return Err(Failure::new(
+                FailureKind::NotFound,
+                "`dfs-cli init` has not finished on this machine",
+            )
+            .hint("run it again"));
         }
         Ok(())
     }
 
     /// Replaces `machine.toml` durably. The caller holds the lock.
     pub fn write(&self, file: &MachineFile) -> Result<(), Failure> {
-        let text = toml::to_string(file).map_err(|error| Failure::new(FailureKind::Usage, error))?;
+        let text =
+            toml::to_string(file).map_err(|error| Failure::new(FailureKind::Usage, error))?;
         self.system.replace(&self.path(FILE), format!("{HEADING}{text}").as_bytes(), 0o644)
     }
 
     /// Changes `machine.toml` under the lock. Skips the lock if `change` has no effect.
-    pub async fn update(&self, earlier_file: &MachineFile, change: impl Fn(&mut MachineFile)) -> Result<(), Failure> {
+    pub async fn update(
+        &self,
+        earlier_file: &MachineFile,
+        change: impl Fn(&mut MachineFile),
+    ) -> Result<(), Failure> {
         let apply_change = |old: MachineFile| {
             let mut new = old.clone();
             change(&mut new);
@@ -249,7 +275,10 @@ impl MachineDirectory {
 
     /// Returns the names of the files that have this prefix and this suffix.
     pub(crate) fn file_names(&self, prefix: &str, suffix: &str) -> Result<Vec<String>, Failure> {
-        let names = self.system.list(self.root()).map_err(|cause| Failure::local_file("list", self.root(), &cause))?;
+        let names = self
+            .system
+            .list(self.root())
+            .map_err(|cause| Failure::local_file("list", self.root(), &cause))?;
         let names = names.into_iter().filter_map(|name| name.into_string().ok());
         Ok(names.filter(|name| name.starts_with(prefix) && name.ends_with(suffix)).collect())
     }
@@ -266,8 +295,11 @@ impl MachineDirectory {
 
     /// Removes the key, the certificate and all other files with this name.
     pub fn remove_identity(&self, name: impl Display) -> Result<(), Failure> {
-        // Remove the lock file last: until the key is gone, only the lock keeps the node from starting.
-        for extension in ["key", "pem", crate::mount_point::EXTENSION, crate::device::EXTENSION, "lock"] {
+        // Remove the lock file last: until the key is gone, only the lock keeps the node from
+        // starting.
+        for extension in
+            ["key", "pem", crate::mount_point::EXTENSION, crate::device::EXTENSION, "lock"]
+        {
             self.remove(&format!("{name}.{extension}"))?;
         }
         Ok(())
@@ -285,7 +317,11 @@ impl MachineDirectory {
 
     /// Writes certificates in DER to the file `NAME.pem`.
     pub fn write_certificate(&self, name: impl Display, chain: &[Vec<u8>]) -> Result<(), Failure> {
-        self.system.replace(&self.path(format!("{name}.pem")), certificates_pem(chain).as_bytes(), 0o644)
+        self.system.replace(
+            &self.path(format!("{name}.pem")),
+            certificates_pem(chain).as_bytes(),
+            0o644,
+        )
     }
 
     /// Reads the key and the certificate with this name.
@@ -294,8 +330,9 @@ impl MachineDirectory {
         let key = self.path(format!("{name}.key"));
 
         self.system.identity(&self.path("ca.pem"), &certificate, &key).map_err(|error| {
-            Failure::new(FailureKind::LocalFile, error)
-                .hint("`dfs-cli certs renew --recovery-key FILE` writes the keys and certificates again")
+            Failure::new(FailureKind::LocalFile, error).hint(
+                "`dfs-cli certs renew --recovery-key FILE` writes the keys and certificates again",
+            )
         })
     }
 
@@ -328,11 +365,14 @@ impl MachineDirectory {
         let mut text = file.settings_of(node).to_string();
         let mut sources = Sources::default();
 
-        // A node of a local cluster has its own settings file, which replaces the settings in `machine.toml`.
+        // A node of a local cluster has its own settings file, which replaces the settings in
+        // `machine.toml`.
         if let Some(home) = self.home_of(node) {
             path = self.system.resolve(&home).unwrap_or(home).join(local::SETTINGS);
             text = read_text(&*self.system, &path)?.unwrap_or_default();
-            sources.environment.extend(std::env::var(local::VARIABLE).map(|value| (local::VARIABLE.to_owned(), value)));
+            sources.environment.extend(
+                std::env::var(local::VARIABLE).map(|value| (local::VARIABLE.to_owned(), value)),
+            );
         }
 
         sources.file = Some(SettingsFile { path: &path, text: &text });
@@ -381,5 +421,8 @@ fn not_joined(path: &Path) -> Failure {
         FailureKind::NotFound,
         format_args!("this machine is in no cluster: {} does not exist", path.join(FILE).display()),
     )
-    .hint("create a cluster with `dfs-cli init`, or join one with `dfs-cli join`; if the file is lost, each data disk has a copy")
+    .hint(
+        "create a cluster with `dfs-cli init`, or join one with `dfs-cli join`; if the file is \
+         lost, each data disk has a copy",
+    )
 }

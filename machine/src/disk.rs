@@ -1,6 +1,8 @@
 //! Checks and prepares the directories for new nodes.
 //!
-//! The service user can edit `machine.toml`, so root must not trust the paths in it. Root makes that user the owner of a directory only if root named it on the command line, as a [`NamedPath`].
+//! The service user can edit `machine.toml`, so root must not trust the paths in it. Root makes
+//! that user the owner of a directory only if root named it on the command line, as a
+//! [`NamedPath`].
 
 use super::directory::FILE;
 use super::label::{self, DiskLabel};
@@ -69,9 +71,14 @@ impl NewDirectory {
         NewDirectory::resolve(path, machine.privileges.of_owner(), machine.system.clone())
     }
 
-    fn resolve(path: &Path, privileges: Privileges, system: Arc<dyn System>) -> Result<NewDirectory, Failure> {
-        let path =
-            privileges.as_caller(|| system.resolve(path).map_err(|cause| Failure::local_file("find", path, &cause)))?;
+    fn resolve(
+        path: &Path,
+        privileges: Privileges,
+        system: Arc<dyn System>,
+    ) -> Result<NewDirectory, Failure> {
+        let path = privileges.as_caller(|| {
+            system.resolve(path).map_err(|cause| Failure::local_file("find", path, &cause))
+        })?;
         if path.to_str().is_none() {
             return Err(Failure::new(
                 FailureKind::Usage,
@@ -99,15 +106,28 @@ impl NewDirectory {
                 Err(cause) if cause.kind() == ErrorKind::NotFound => Vec::new(),
                 names => names.map_err(|cause| Failure::local_file("read", path, &cause))?,
             };
-            let Some(entry) = names.iter().find(|name| IGNORED.iter().all(|ignored_name| name != ignored_name)) else { return Ok(()) };
+            let Some(entry) =
+                names.iter().find(|name| IGNORED.iter().all(|ignored_name| name != ignored_name))
+            else {
+                return Ok(());
+            };
 
             let label = DiskLabel::read(system, path).ok().flatten();
-            let content = label.map_or_else(|| entry.display().to_string(), |label| format!("the data of {label}"));
+            let content = label.map_or_else(
+                || entry.display().to_string(),
+                |label| format!("the data of {label}"),
+            );
             let restore_advice = if system.has(&path.join(FILE)) {
-                ". If this machine has forgotten that node, restore machine.toml from there, and run `dfs-cli certs renew --recovery-key FILE`"
-            } else { "" };
-            Err(Failure::new(FailureKind::AlreadyExists, format_args!("{path_text} is not empty: it has {content}"))
-                .hint(format_args!("choose an empty directory; nothing was deleted{restore_advice}")))
+                ". If this machine has forgotten that node, restore machine.toml from there, and \
+                 run `dfs-cli certs renew --recovery-key FILE`"
+            } else {
+                ""
+            };
+            Err(Failure::new(
+                FailureKind::AlreadyExists,
+                format_args!("{path_text} is not empty: it has {content}"),
+            )
+            .hint(format_args!("choose an empty directory; nothing was deleted{restore_advice}")))
         })
     }
 
@@ -115,38 +135,50 @@ impl NewDirectory {
     ///
     /// Fails if it is too small. Returns a warning if it is only full at the moment.
     pub fn check_space(&self, reserve: Option<ByteCount>) -> Result<Option<String>, Failure> {
-        let file_system =
-            self.system.file_system_for(&self.path).map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
+        let file_system = self
+            .system
+            .file_system_for(&self.path)
+            .map_err(|cause| Failure::local_file("read", &self.path, &cause))?;
         file_system.space.check(&self.path, reserve)
     }
 
     /// Checks that the directory is separate from the other new and existing data directories.
     ///
-    /// They must not overlap. Unless `same_disk` is set, they must also be on different disks, because replicas on one disk are lost together.
+    /// They must not overlap. Unless `same_disk` is set, they must also be on different disks,
+    /// because replicas on one disk are lost together.
     pub fn check_apart(
         &self,
         new_directories: &[NewDirectory],
         existing_paths: &[PathBuf],
         same_disk: bool,
     ) -> Result<(), Failure> {
-        let disks_of =
-            |path: &Path| self.system.file_system_for(path).map(|file_system| file_system.disks).unwrap_or_default();
+        let disks_of = |path: &Path| {
+            self.system
+                .file_system_for(path)
+                .map(|file_system| file_system.disks)
+                .unwrap_or_default()
+        };
         let new_directories = new_directories.iter().map(|other| (&other.path, true));
 
-        for (other, is_new) in new_directories.chain(existing_paths.iter().map(|other| (other, false))) {
+        for (other, is_new) in
+            new_directories.chain(existing_paths.iter().map(|other| (other, false)))
+        {
             let both_paths = format!("{} and {}", other.display(), self.path.display());
             if self.path.starts_with(other) || other.starts_with(&self.path) {
-                return Err(
-                    Failure::new(FailureKind::Usage, format_args!("{both_paths} overlap")).hint("give each disk once")
-                );
+                return Err(Failure::new(FailureKind::Usage, format_args!("{both_paths} overlap"))
+                    .hint("give each disk once"));
             }
 
-            // Ignore an existing node's directory if it has no label: it is only the mount point of a missing disk.
+            // Ignore an existing node's directory if it has no label: it is only the mount point of
+            // a missing disk.
             let is_in_use = || is_new || label::exists(&*self.system, other);
             let shares_disk = || !disks_of(&self.path).is_disjoint(&disks_of(other));
             if !same_disk && shares_disk() && is_in_use() {
-                return Err(Failure::new(FailureKind::Usage, format_args!("{both_paths} are on the same disk"))
-                    .hint("check that the disks are mounted; for a trial, add --same-disk"));
+                return Err(Failure::new(
+                    FailureKind::Usage,
+                    format_args!("{both_paths} are on the same disk"),
+                )
+                .hint("check that the disks are mounted; for a trial, add --same-disk"));
             }
         }
         Ok(())
@@ -161,6 +193,8 @@ impl NewDirectory {
     /// Creates the directory if needed, and makes the service user its owner.
     pub(crate) fn create(&self) -> Result<(), Failure> {
         let give = || self.system.give(&self.path, self.privileges.owner);
-        self.privileges.as_caller(|| give().map_err(|cause| Failure::local_file("prepare", &self.path, &cause)))
+        self.privileges.as_caller(|| {
+            give().map_err(|cause| Failure::local_file("prepare", &self.path, &cause))
+        })
     }
 }

@@ -34,8 +34,8 @@ pub struct DiskReport {
     pub port: u16,
     /// Its state as in `nodes`, or `not in the cluster`; absent for a gateway.
     pub state: Option<String>,
-    /// The result of a test of its directory: `ok`, `no data`, `of NODE` if it has the disk of another node, `fails`, `no response` or
-    /// `unknown`. `doctor` has the details.
+    /// The result of a test of its directory: `ok`, `no data`, `of NODE` if it has the disk of
+    /// another node, `fails`, `no response` or `unknown`. `doctor` has the details.
     pub disk: Option<String>,
     /// The size of its chunks.
     pub used_bytes: Option<u64>,
@@ -63,7 +63,11 @@ impl From<OsString> for DiskChoice {
 
 impl DiskChoice {
     /// Finds the node, if possible without touching a disk that may hang.
-    pub fn find<'f>(&self, directory: &MachineDirectory, file: &'f MachineFile) -> Result<&'f MachineNode, Failure> {
+    pub fn find<'f>(
+        &self,
+        directory: &MachineDirectory,
+        file: &'f MachineFile,
+    ) -> Result<&'f MachineNode, Failure> {
         let nodes = || file.nodes.iter().filter(|node| node.data.is_some());
         let node_at = |path: Option<PathBuf>| nodes().find(|node| directory.data_of(node) == path);
 
@@ -72,16 +76,20 @@ impl DiskChoice {
             DiskChoice::Directory(named_path) => {
                 let local_path = named_path.without_host(&file.name);
                 let path = local_path.path();
-                // Resolve links only if the plain path matches no node, because resolving touches the disk.
-                let chosen_node =
-                    node_at(std::path::absolute(path).ok()).or_else(|| node_at(directory.system.resolve(path).ok()));
+                // Resolve links only if the plain path matches no node, because resolving touches
+                // the disk.
+                let chosen_node = node_at(std::path::absolute(path).ok())
+                    .or_else(|| node_at(directory.system.resolve(path).ok()));
                 (chosen_node, named_path.path().display().to_string())
             }
         };
 
         chosen_node.ok_or_else(|| {
-            Failure::new(FailureKind::NotFound, format_args!("{argument} is no disk of this machine"))
-                .hint("see `dfs-cli disks list`")
+            Failure::new(
+                FailureKind::NotFound,
+                format_args!("{argument} is no disk of this machine"),
+            )
+            .hint("see `dfs-cli disks list`")
         })
     }
 }
@@ -94,14 +102,20 @@ pub async fn list(
     file: &MachineFile,
     client: &Client,
 ) -> (Vec<DiskReport>, Option<Failure>) {
-    // Probe the disks here too: the cluster learns only after many seconds that a disk hangs, and only if its node uses it.
-    let probe_disk =
-        async |node| Some(probe::test(&directory.data_of(node)?, Some(file.label_of(node)), DISK_TIMEOUT).await);
+    // Probe the disks here too: the cluster learns only after many seconds that a disk hangs, and
+    // only if its node uses it.
+    let probe_disk = async |node| {
+        Some(probe::test(&directory.data_of(node)?, Some(file.label_of(node)), DISK_TIMEOUT).await)
+    };
     let admin = client.admin();
-    let (cluster_nodes, disks) = tokio::join!(admin.nodes(), join_all(file.nodes.iter().map(probe_disk)));
+    let (cluster_nodes, disks) =
+        tokio::join!(admin.nodes(), join_all(file.nodes.iter().map(probe_disk)));
 
-    let reports =
-        file.nodes.iter().zip(disks).map(|(node, disk)| describe(directory, node, disk, cluster_nodes.as_ref().ok()));
+    let reports = file
+        .nodes
+        .iter()
+        .zip(disks)
+        .map(|(node, disk)| describe(directory, node, disk, cluster_nodes.as_ref().ok()));
     (reports.collect(), cluster_nodes.err().map(Failure::from))
 }
 
@@ -178,19 +192,24 @@ pub async fn remove(
 ) -> Result<(NodeName, Removal), Failure> {
     let node = disk.find(directory, file)?;
     if node.name.role != Role::Storage {
-        return Err(Failure::new(FailureKind::Usage, format_args!("{} is no storage node", node.name))
-            .hint("`dfs-cli leave` removes it with its machine"));
+        return Err(Failure::new(
+            FailureKind::Usage,
+            format_args!("{} is no storage node", node.name),
+        )
+        .hint("`dfs-cli leave` removes it with its machine"));
     }
     original::check(file, node, &client.admin().nodes().await?)?;
 
     let retirement = retire(world, directory, client, &[node]).await?;
 
     let (_lock, mut file) = directory.lock_and_read(file).await?;
-    let removed_nodes: Vec<_> = file.nodes.extract_if(.., |entry| entry.name == node.name).collect();
+    let removed_nodes: Vec<_> =
+        file.nodes.extract_if(.., |entry| entry.name == node.name).collect();
     directory.write(&file)?;
     directory.remove_identity(node.name)?;
 
-    // Wait for the port only if this command has removed the node. Otherwise a new node may already have that port.
+    // Wait for the port only if this command has removed the node. Otherwise a new node may already
+    // have that port.
     let is_stopped = || removed_nodes.is_empty() || network::bind(world, &file, node.port).is_ok();
     serve::wait_for_stop(directory, &removed_nodes, is_stopped).await?;
     Ok((node.name, retirement.removals[&node.name]))

@@ -1,4 +1,5 @@
-//! Checks a machine and its connection to the cluster. It changes nothing, and each finding comes with its fix.
+//! Checks a machine and its connection to the cluster. It changes nothing, and each finding comes
+//! with its fix.
 
 mod cluster;
 mod disk;
@@ -18,8 +19,9 @@ use std::fmt::Display;
 const SEE_LOG: &str = "see the log: journalctl -u dfs";
 
 /// The fix for a revoked key of this machine.
-const REPLACE_KEYS: &str = "if the machine was removed, run `dfs-cli leave --force`; otherwise stop the service, move the revoked .key files \
-    out of its directory, and run `dfs-cli certs renew --recovery-key FILE`";
+const REPLACE_KEYS: &str = "if the machine was removed, run `dfs-cli leave --force`; otherwise \
+                            stop the service, move the revoked .key files out of its directory, \
+                            and run `dfs-cli certs renew --recovery-key FILE`";
 
 /// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -36,8 +38,8 @@ pub enum CheckResult {
 /// The result of one check.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Finding {
-    /// What was checked: `buffers`, `offload`, `limits`, `fuse`, `service`, `address`, `disk`, `certificate`, `cluster`, `nodes`, `ports out`,
-    /// `ports in`, `mtu` or `clock`.
+    /// What was checked: `buffers`, `offload`, `limits`, `fuse`, `service`, `address`, `disk`,
+    /// `certificate`, `cluster`, `nodes`, `ports out`, `ports in`, `mtu` or `clock`.
     pub check: &'static str,
     /// How bad it is.
     pub result: CheckResult,
@@ -53,7 +55,11 @@ impl Finding {
     }
 
     fn warning(check: &'static str, text: impl Display, fix: impl Display) -> Finding {
-        Finding { result: CheckResult::Warning, fix: Some(fix.to_string()), ..Finding::ok(check, text) }
+        Finding {
+            result: CheckResult::Warning,
+            fix: Some(fix.to_string()),
+            ..Finding::ok(check, text)
+        }
     }
 
     fn problem(check: &'static str, text: impl Display, fix: impl Display) -> Finding {

@@ -19,7 +19,11 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 const PAUSE_FACTOR: u32 = 9;
 
 /// Starts draining either all of these nodes or none of them.
-pub async fn begin_drains(client: &Client, nodes: &[NodeName], notes: Notes) -> Result<(), Failure> {
+pub async fn begin_drains(
+    client: &Client,
+    nodes: &[NodeName],
+    notes: Notes,
+) -> Result<(), Failure> {
     let ids: Vec<_> = nodes.iter().map(|node| node.id).collect();
     client.admin().check_stripes_fit(&ids).await?;
     client.admin().begin_drains(&ids).await?;
@@ -43,7 +47,10 @@ pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Resu
         let info = &progress.node;
 
         if info.mode != NodeMode::Draining {
-            return Err(Failure::new(FailureKind::Refused, format_args!("the drain of {node} was cancelled")));
+            return Err(Failure::new(
+                FailureKind::Refused,
+                format_args!("the drain of {node} was cancelled"),
+            ));
         }
         if progress.is_done() {
             return Ok(());
@@ -65,8 +72,10 @@ pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Resu
         };
 
         if line != last_line {
-            // Estimate the remaining time from the average rate. It is not finite until some bytes have moved.
-            let seconds = start.elapsed().as_secs_f64() * bytes as f64 / (peak_bytes - bytes) as f64;
+            // Estimate the remaining time from the average rate. It is not finite until some bytes
+            // have moved.
+            let seconds =
+                start.elapsed().as_secs_f64() * bytes as f64 / (peak_bytes - bytes) as f64;
             match Duration::try_from_secs_f64(seconds) {
                 Ok(time) if wait_text.is_empty() && bytes > 0 => {
                     notes.tell(format_args!("{line}, about {} left", span(time)))
@@ -81,7 +90,10 @@ pub async fn follow_drain(client: &Client, node: NodeName, notes: Notes) -> Resu
 }
 
 /// Returns why the drain currently makes no progress, if a reason is known.
-async fn wait_reason(client: &Client, progress: &DrainProgress) -> Result<Option<WaitReason>, Failure> {
+async fn wait_reason(
+    client: &Client,
+    progress: &DrainProgress,
+) -> Result<Option<WaitReason>, Failure> {
     let repair = client.admin().status().await?.repair;
 
     if repair.copies_under_way == 0
@@ -106,8 +118,11 @@ fn stuck_files(reason: WaitReason, progress: &DrainProgress) -> String {
     }
 
     let files: String = progress.files.iter().map(|file| format!("\n  {file}")).collect();
-    let loss_advice =
-        if progress.left.unavailable > 0 { "\nif they are lost for good, see `dfs-cli give-up --help`" } else { "" };
+    let loss_advice = if progress.left.unavailable > 0 {
+        "\nif they are lost for good, see `dfs-cli give-up --help`"
+    } else {
+        ""
+    };
     format!(": {}. Among the files:{files}{loss_advice}", repair_advice(reason))
 }
 
@@ -119,15 +134,20 @@ fn too_many_copies(notes: Notes, node: NodeName, progress: &DrainProgress) -> Fa
 
     let remaining_nodes = progress.staying;
     let alternative = if progress.oversized.iter().any(|file| file.kind == FileKind::Named) {
-        format!("run `dfs-cli replication --name NAME --copies {remaining_nodes}` for each file that is not locked")
+        format!(
+            "run `dfs-cli replication --name NAME --copies {remaining_nodes}` for each file that \
+             is not locked"
+        )
     } else {
         "let the uploads finish".to_owned()
     };
 
     let cause = format!(
-        "the drain of {node} cannot end: files need more copies than the {remaining_nodes} other nodes can have"
+        "the drain of {node} cannot end: files need more copies than the {remaining_nodes} other \
+         nodes can have"
     );
     Failure::new(FailureKind::Refused, cause).hint(format_args!(
-        "add a storage node, or {alternative}; then run this command again. {node} is still draining"
+        "add a storage node, or {alternative}; then run this command again. {node} is still \
+         draining"
     ))
 }

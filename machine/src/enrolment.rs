@@ -1,8 +1,11 @@
 //! Adds nodes to a machine, for `init`, `join` and `disks add`.
 //!
-//! An enrolment checks the disks and ports, generates keys, gets certificates for them, and writes the machine's files.
+//! An enrolment checks the disks and ports, generates keys, gets certificates for them, and writes
+//! the machine's files.
 //!
-//! Each key is stored as `joining-ROLE-N.key` before it is sent. An interrupted command therefore sends the same keys when it runs again, and gets the same node ids without using up its invitation.
+//! Each key is stored as `joining-ROLE-N.key` before it is sent. An interrupted command therefore
+//! sends the same keys when it runs again, and gets the same node ids without using up its
+//! invitation.
 
 use super::directory::{HOST, MachineDirectory, PENDING};
 use super::disk::{NamedPath, NewDirectory};
@@ -72,8 +75,10 @@ impl HostOptions {
             Some(address) => network::check_address(address).map(|()| address)?,
             None => network::own_address(peer).await?,
         };
-        let host_name = || domain_name(nix::unistd::gethostname().ok()?.to_str()?.split('.').next()?).ok();
-        let reserve = self.reserve_bytes.map(|bytes| (RESERVE.to_owned(), bytes.0.to_string().into()));
+        let host_name =
+            || domain_name(nix::unistd::gethostname().ok()?.to_str()?.split('.').next()?).ok();
+        let reserve =
+            self.reserve_bytes.map(|bytes| (RESERVE.to_owned(), bytes.0.to_string().into()));
 
         Ok(MachineFile {
             cluster,
@@ -86,7 +91,10 @@ impl HostOptions {
             port: self.port.unwrap_or(network::PORT_DEFAULT),
             metadata,
             nodes: Vec::new(),
-            settings: RoleTables { storage: reserve.into_iter().collect(), ..RoleTables::default() },
+            settings: RoleTables {
+                storage: reserve.into_iter().collect(),
+                ..RoleTables::default()
+            },
         })
     }
 
@@ -98,20 +106,32 @@ impl HostOptions {
             ("--name", self.name.as_ref().is_some_and(|name| !file.name.starts_with(name))),
             ("--zone", self.zone.as_ref().is_some_and(|zone| *zone != file.zone)),
             ("--rack", self.rack.as_ref().is_some_and(|rack| *rack != file.rack)),
-            ("--reserve-bytes", self.reserve_bytes.is_some_and(|bytes| Some(bytes) != file.reserve())),
+            (
+                "--reserve-bytes",
+                self.reserve_bytes.is_some_and(|bytes| Some(bytes) != file.reserve()),
+            ),
         ];
 
-        let Some((option, _)) = options.into_iter().find(|(_, differs)| *differs) else { return Ok(()) };
-        Err(Failure::new(FailureKind::Usage, format_args!("this machine has joined with another {option}"))
-            .hint("leave the option out; machine.toml has the present value"))
+        let Some((option, _)) = options.into_iter().find(|(_, differs)| *differs) else {
+            return Ok(());
+        };
+        Err(Failure::new(
+            FailureKind::Usage,
+            format_args!("this machine has joined with another {option}"),
+        )
+        .hint("leave the option out; machine.toml has the present value"))
     }
 }
 
 /// Returns true if `refusal` means that a key left by an interrupted command is unusable.
 ///
-/// Either the key's host or node was removed or revoked since, or the machine left and now joins as another host.
+/// Either the key's host or node was removed or revoked since, or the machine left and now joins as
+/// another host.
 fn is_obsolete_key(refusal: &Refusal) -> bool {
-    matches!(refusal, Refusal::Revoked | Refusal::NodeRemoved | Refusal::Join(JoinRefusal::KeyInUse))
+    matches!(
+        refusal,
+        Refusal::Revoked | Refusal::NodeRemoved | Refusal::Join(JoinRefusal::KeyInUse)
+    )
 }
 
 /// A node to which the cluster has not assigned an id yet.
@@ -170,10 +190,15 @@ impl<'d> Enrolment<'d> {
 
     /// Adds a storage node for each of these directories that has none yet.
     pub fn add_disks(&mut self, paths: &[NamedPath], same_disk: bool) -> Result<(), Failure> {
-        let existing_paths: Vec<PathBuf> =
-            self.file.nodes_of(Role::Storage).filter_map(|node| self.directory.data_of(node)).collect();
-        let mut new_disks =
-            paths.iter().map(|path| NewDirectory::named(path, self.directory)).collect::<Result<Vec<_>, _>>()?;
+        let existing_paths: Vec<PathBuf> = self
+            .file
+            .nodes_of(Role::Storage)
+            .filter_map(|node| self.directory.data_of(node))
+            .collect();
+        let mut new_disks = paths
+            .iter()
+            .map(|path| NewDirectory::named(path, self.directory))
+            .collect::<Result<Vec<_>, _>>()?;
         new_disks.retain(|disk| existing_paths.iter().all(|path| path != disk.path()));
         if new_disks.len() >= JOINED_NODES_MAX {
             return Err(Failure::new(
@@ -201,7 +226,8 @@ impl<'d> Enrolment<'d> {
 
     /// Returns the new nodes' UDP ports that need checking.
     ///
-    /// Omits the nodes of a local cluster, which chooses its own ports and tolerates a node whose port is in use.
+    /// Omits the nodes of a local cluster, which chooses its own ports and tolerates a node whose
+    /// port is in use.
     fn udp_ports(&self) -> Vec<(Role, u16)> {
         self.nodes
             .iter()
@@ -220,22 +246,34 @@ impl<'d> Enrolment<'d> {
 
     /// Checks that the new nodes can run.
     ///
-    /// Their ports must be free and reachable from the metadata leader, and this build must support the cluster's format level.
-    pub async fn check_nodes(&self, world: &World, client: &Client, waivers: Waivers) -> Result<(), Failure> {
+    /// Their ports must be free and reachable from the metadata leader, and this build must support
+    /// the cluster's format level.
+    pub async fn check_nodes(
+        &self,
+        world: &World,
+        client: &Client,
+        waivers: Waivers,
+    ) -> Result<(), Failure> {
         self.check_free(world)?;
 
-        // Skip the format check for a gateway: it is only a client, and clients of the previous release keep working.
+        // Skip the format check for a gateway: it is only a client, and clients of the previous
+        // release keep working.
         if !self.udp_ports().is_empty() {
             let level = client.joining().probe(Vec::new()).await?.level;
-            let unsupported_level =
-                |error| Failure::new(FailureKind::Refused, format_args!("cannot add nodes to the cluster: {error}"));
+            let unsupported_level = |error| {
+                Failure::new(
+                    FailureKind::Refused,
+                    format_args!("cannot add nodes to the cluster: {error}"),
+                )
+            };
             self.directory.program.build.levels.check(level).map_err(unsupported_level)?;
         }
 
         if waivers.closed_ports || self.udp_ports().is_empty() {
             return Ok(());
         }
-        let closed_ports = network::closed_ports(world, client, &self.file, &self.udp_ports()).await?;
+        let closed_ports =
+            network::closed_ports(world, client, &self.file, &self.udp_ports()).await?;
         if closed_ports.is_empty() {
             return Ok(());
         }
@@ -249,12 +287,20 @@ impl<'d> Enrolment<'d> {
             } else {
                 format!("run `dfs-cli set-address {source}`")
             };
-            let message = format!("the cluster cannot reach {address}; this machine reaches it from {source}");
+            let message = format!(
+                "the cluster cannot reach {address}; this machine reaches it from {source}"
+            );
             return Err(Failure::new(FailureKind::Unavailable, message).hint(fix));
         }
 
-        Err(Failure::new(FailureKind::Unavailable, format_args!("the cluster cannot reach UDP {ports} at {address}"))
-            .hint("open the ports in the firewall, or give the right --address; --no-port-check goes on anyway"))
+        Err(Failure::new(
+            FailureKind::Unavailable,
+            format_args!("the cluster cannot reach UDP {ports} at {address}"),
+        )
+        .hint(
+            "open the ports in the firewall, or give the right --address; --no-port-check goes on \
+             anyway",
+        ))
     }
 
     /// Returns the file stem under which a new node's key is stored until the node has an id.
@@ -263,10 +309,18 @@ impl<'d> Enrolment<'d> {
     }
 
     /// Loads the key `name`, or generates and stores one and adds `name` to `generated_names`.
-    fn key(&self, world: &World, name: String, generated_names: &mut Vec<String>) -> Result<OwnKey, Failure> {
-        // Do not reuse a key that already belongs to a node. An earlier command may have exited just before it deleted the pending copy.
+    fn key(
+        &self,
+        world: &World,
+        name: String,
+        generated_names: &mut Vec<String>,
+    ) -> Result<OwnKey, Failure> {
+        // Do not reuse a key that already belongs to a node. An earlier command may have exited
+        // just before it deleted the pending copy.
         let is_used = |key| {
-            self.file.nodes.iter().any(|node| self.directory.key(node.name).is_ok_and(|node_key| node_key == Some(key)))
+            self.file.nodes.iter().any(|node| {
+                self.directory.key(node.name).is_ok_and(|node_key| node_key == Some(key))
+            })
         };
         if let Some(key) = self.directory.key(&name)?.filter(|key| !is_used(*key)) {
             return Ok(key);
@@ -282,14 +336,19 @@ impl<'d> Enrolment<'d> {
     fn pending_names(&self) -> Vec<String> {
         let mut names = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {
-            let index_in_role = self.nodes[..index].iter().filter(|other| other.role == node.role).count();
+            let index_in_role =
+                self.nodes[..index].iter().filter(|other| other.role == node.role).count();
             names.push(Enrolment::pending_name(node.role, index_in_role));
         }
         names
     }
 
     /// Sends the keys to the cluster. Returns its reply, and the keys of the new nodes.
-    async fn send_keys(&self, world: &World, client: &Client) -> Result<(Joined, Vec<(Role, OwnKey)>), Failure> {
+    async fn send_keys(
+        &self,
+        world: &World,
+        client: &Client,
+    ) -> Result<(Joined, Vec<(Role, OwnKey)>), Failure> {
         let is_new_machine = self.directory.find()?.is_none();
         let mut may_retry = true;
 
@@ -302,7 +361,8 @@ impl<'d> Enrolment<'d> {
             }
 
             match client.joining().join(host_key, &self.file.name, &keys).await {
-                // Discard the obsolete keys of an interrupted command, and retry once with new ones.
+                // Discard the obsolete keys of an interrupted command, and retry once with new
+                // ones.
                 Err(ClientError::Refused(refusal)) if may_retry && is_obsolete_key(&refusal) => {
                     may_retry = false;
                     if is_new_machine {
@@ -312,7 +372,8 @@ impl<'d> Enrolment<'d> {
                         self.directory.remove_identity(name)?;
                     }
                 }
-                // Delete the new keys only after a definite refusal. After any other error, the cluster may have accepted them.
+                // Delete the new keys only after a definite refusal. After any other error, the
+                // cluster may have accepted them.
                 Err(error @ ClientError::Refused(Refusal::Join(_))) => {
                     for name in &generated_names {
                         let _ = self.directory.remove_identity(name);
@@ -324,14 +385,17 @@ impl<'d> Enrolment<'d> {
         }
     }
 
-    /// Gets the certificates through `client`, and writes all files. Returns the new `machine.toml`.
+    /// Gets the certificates through `client`, and writes all files. Returns the new
+    /// `machine.toml`.
     pub async fn complete(self, world: &World, client: &Client) -> Result<MachineFile, Failure> {
         let (reply, keys) = self.send_keys(world, client).await?;
         let pending_names = self.pending_names();
         let Enrolment { directory, mut file, nodes, warnings } = self;
 
-        // The first certificate is the host's. The nodes' certificates follow in the order of their keys.
-        let wrong_name = || Failure::from(ClientError::InvalidReply("a certificate has the wrong name"));
+        // The first certificate is the host's. The nodes' certificates follow in the order of their
+        // keys.
+        let wrong_name =
+            || Failure::from(ClientError::InvalidReply("a certificate has the wrong name"));
         let (host, chain) = &reply.certificates[0];
         file.id = host.name.parse().map_err(|_| wrong_name())?;
         file.name = host.host.clone().ok_or_else(wrong_name)?;
@@ -341,13 +405,21 @@ impl<'d> Enrolment<'d> {
         directory.write_certificate("ca", &[client.joining().credentials().root().to_vec()])?;
         directory.write_certificate(HOST, chain)?;
 
-        for ((node, (_, key)), (holder, chain)) in nodes.into_iter().zip(keys).zip(&reply.certificates[1..]) {
-            let name = holder.node().filter(|name| name.role == node.role).ok_or_else(wrong_name)?;
+        for ((node, (_, key)), (holder, chain)) in
+            nodes.into_iter().zip(keys).zip(&reply.certificates[1..])
+        {
+            let name =
+                holder.node().filter(|name| name.role == node.role).ok_or_else(wrong_name)?;
             directory.write_key(name, key)?;
             directory.write_certificate(name, chain)?;
 
             let NewNode { port, disk, home, .. } = node;
-            let node = MachineNode::new(name, port, disk.as_ref().map(|disk| disk.path().to_owned()), home);
+            let node = MachineNode::new(
+                name,
+                port,
+                disk.as_ref().map(|disk| disk.path().to_owned()),
+                home,
+            );
             if let Some(data) = directory.data_of(&node) {
                 let disk = match disk {
                     Some(disk) => disk,
@@ -358,7 +430,8 @@ impl<'d> Enrolment<'d> {
             file.nodes.push(node);
         }
 
-        // Writing `machine.toml` commits the enrolment. Until then, a repeated command needs the pending keys.
+        // Writing `machine.toml` commits the enrolment. Until then, a repeated command needs the
+        // pending keys.
         directory.write(&file)?;
         for name in &pending_names {
             directory.remove_identity(name)?;

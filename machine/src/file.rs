@@ -1,6 +1,7 @@
 //! `machine.toml`, which lists the nodes that a machine runs.
 //!
-//! It contains no secrets. Together with the recovery key, it is enough to restore the machine's directory.
+//! It contains no secrets. Together with the recovery key, it is enough to restore the machine's
+//! directory.
 
 use super::label::DiskLabel;
 use dfs_core::id::{ClusterId, NodeName, Role};
@@ -16,7 +17,8 @@ pub const RESERVE: &str = "reserve_bytes";
 /// The first lines of the file.
 pub const HEADING: &str = "\
 # What `dfs-cli serve` runs on this machine. `dfs-cli disks` changes the nodes.
-# You can add the settings of `dfs-cli node --help` to the tables `settings.metadata`, `settings.storage` and `settings.gateway`, and change
+# You can add the settings of `dfs-cli node --help` to the tables `settings.metadata`, \
+                           `settings.storage` and `settings.gateway`, and change
 # zone and rack. They apply when the service restarts. Other comments are not kept.
 
 ";
@@ -76,7 +78,12 @@ pub struct MachineNode {
 
 impl MachineNode {
     /// Describes a new node. Its data goes into `home`, `disk` or else the machine's directory.
-    pub fn new(name: NodeName, port: u16, disk: Option<PathBuf>, home: Option<PathBuf>) -> MachineNode {
+    pub fn new(
+        name: NodeName,
+        port: u16,
+        disk: Option<PathBuf>,
+        home: Option<PathBuf>,
+    ) -> MachineNode {
         let data = match (name.role, &home) {
             (Role::Gateway, _) => None,
             (_, Some(home)) => Some(home.join(crate::local::DATA)),
@@ -141,7 +148,10 @@ impl MachineFile {
         set("ca", "ca.pem".to_owned());
         set("certificate", format!("{}.pem", node.name));
         set("key", format!("{}.key", node.name));
-        set("metadata", self.metadata.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+        set(
+            "metadata",
+            self.metadata.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
+        );
         if let Some(data) = &node.data {
             set("data", data.display().to_string());
             set("advertise", self.address_of(node).to_string());
@@ -150,7 +160,9 @@ impl MachineFile {
         let role_settings = match node.name.role {
             Role::Metadata => &self.settings.metadata,
             Role::Storage => {
-                for (key, name) in [("zone", &self.zone), ("rack", &self.rack), ("host", &self.name)] {
+                for (key, name) in
+                    [("zone", &self.zone), ("rack", &self.rack), ("host", &self.name)]
+                {
                     if !name.is_empty() {
                         set(key, name.clone());
                     }
@@ -161,7 +173,8 @@ impl MachineFile {
         };
         table.extend(role_settings.clone());
 
-        // If `metrics_listen` is a bare IP address, add the node's own port number, because the nodes of a role cannot share a port. Skip gateways, which use that TCP port for S3.
+        // If `metrics_listen` is a bare IP address, add the node's own port number, because the
+        // nodes of a role cannot share a port. Skip gateways, which use that TCP port for S3.
         if node.name.role != Role::Gateway
             && let Some(metrics) = table.get_mut("metrics_listen")
             && let Some(address) = metrics.as_str().and_then(|text| text.parse().ok())
@@ -182,11 +195,16 @@ pub(super) mod text {
     use std::fmt::Display;
     use std::str::FromStr;
 
-    pub fn serialize<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
+    pub fn serialize<S: Serializer>(
+        value: &impl Display,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         serializer.collect_str(value)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(deserializer: D) -> Result<T, D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(
+        deserializer: D,
+    ) -> Result<T, D::Error> {
         String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
     }
 }
@@ -194,12 +212,15 @@ pub(super) mod text {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dfs_nodes::settings::{GatewaySettings, MetricsListen, NodeSettings, SettingsFile, Sources};
+    use dfs_nodes::settings::{
+        GatewaySettings, MetricsListen, NodeSettings, SettingsFile, Sources,
+    };
     use std::path::Path;
 
     #[test]
     fn the_example_gives_each_node_valid_settings() {
-        let file: MachineFile = toml::from_str(include_str!("../../docs/examples/machine.toml")).unwrap();
+        let file: MachineFile =
+            toml::from_str(include_str!("../../docs/examples/machine.toml")).unwrap();
         assert_eq!(toml::from_str(&toml::to_string(&file).unwrap()).ok().as_ref(), Some(&file));
 
         for node in &file.nodes {
@@ -209,15 +230,24 @@ mod tests {
                 ..Sources::default()
             };
             if node.name.role == Role::Gateway {
-                assert_eq!(GatewaySettings::load(&sources).unwrap().listen, "0.0.0.0:9000".parse().unwrap());
+                assert_eq!(
+                    GatewaySettings::load(&sources).unwrap().listen,
+                    "0.0.0.0:9000".parse().unwrap()
+                );
                 continue;
             }
 
             let settings = NodeSettings::load(node.name.role, &sources).unwrap();
-            assert_eq!((settings.name(), settings.advertise), (node.name, Some(file.address_of(node))));
+            assert_eq!(
+                (settings.name(), settings.advertise),
+                (node.name, Some(file.address_of(node)))
+            );
             assert_eq!(settings.metrics_listen, MetricsListen::At(file.address_of(node)));
             assert_eq!(settings.data, Path::new("/m").join(node.data.as_ref().unwrap()));
-            assert_eq!(settings.location.to_string(), if node.name.role == Role::Storage { "east/oak" } else { "" });
+            assert_eq!(
+                settings.location.to_string(),
+                if node.name.role == Role::Storage { "east/oak" } else { "" }
+            );
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Creates a cluster of one machine.
 //!
-//! `init` briefly runs the first metadata node, gives it a certificate issuer, and then joins this machine like any other. Meanwhile the marker file `initialising` keeps the service from starting, so a repeated `init` can discard the files of an interrupted one.
+//! `init` briefly runs the first metadata node, gives it a certificate issuer, and then joins this
+//! machine like any other. Meanwhile the marker file `initialising` keeps the service from
+//! starting, so a repeated `init` can discard the files of an interrupted one.
 
 use crate::directory::{HOST, INITIALISING, MachineDirectory};
 use crate::disk::NamedPath;
@@ -47,12 +49,21 @@ pub struct Founding {
 
 impl Founding {
     /// Creates the cluster. Returns the machine, and the identity of the administrator.
-    pub async fn run(&self, world: &World, directory: &MachineDirectory) -> Result<(MachineFile, Identity), Failure> {
+    pub async fn run(
+        &self,
+        world: &World,
+        directory: &MachineDirectory,
+    ) -> Result<(MachineFile, Identity), Failure> {
         let _lock = directory.lock().await?;
         let interrupted_root = check_no_cluster(directory)?;
-        let root = directory.privileges.as_caller(|| self.check_files(world, interrupted_root.as_deref()))?;
+        let root = directory
+            .privileges
+            .as_caller(|| self.check_files(world, interrupted_root.as_deref()))?;
 
-        let mut enrolment = Enrolment::new(directory, self.host.describe(world, ClusterId(0), Vec::new(), None).await?);
+        let mut enrolment = Enrolment::new(
+            directory,
+            self.host.describe(world, ClusterId(0), Vec::new(), None).await?,
+        );
         enrolment.add(Role::Metadata, enrolment.file.port);
         enrolment.add_disks(&self.data, self.same_disk)?;
         enrolment.check_free(world)?;
@@ -69,11 +80,16 @@ impl Founding {
         let key = OwnKey::generate(world);
         let admin = root.admin_identity(world, &self.admin, key)?;
         let finish = async |admin: &Client, file: &MachineFile| {
-            admin.joining().renew().await.map_err(|error| Failure::new(FailureKind::Other, error))?;
+            admin
+                .joining()
+                .renew()
+                .await
+                .map_err(|error| Failure::new(FailureKind::Other, error))?;
             Ok(admin.admin().set_key_host(&file.name).await?)
         };
 
-        // Let only administrators purge during the grace period, so that a user's stolen key cannot delete files for good.
+        // Let only administrators purge during the grace period, so that a user's stolen key cannot
+        // delete files for good.
         let settings = ClusterSettings {
             purge_after_ms: ClusterSettings::default().delete_grace_ms,
             ..ClusterSettings::default()
@@ -81,7 +97,13 @@ impl Founding {
         let file = create_cluster(world, &root, admin.clone(), enrolment, settings, finish).await?;
 
         directory.privileges.as_caller(|| {
-            crate::client_file::write(&self.client_file, file.cluster, file.metadata.clone(), &admin, key)
+            crate::client_file::write(
+                &self.client_file,
+                file.cluster,
+                file.metadata.clone(),
+                &admin,
+                key,
+            )
         })?;
         directory.remove(INITIALISING)?;
 
@@ -90,10 +112,16 @@ impl Founding {
 
     /// Checks that `init` would not overwrite another cluster's recovery key or client file.
     ///
-    /// Returns a new root key, or the key of the interrupted `init` whose certificate is `interrupted_root`.
-    fn check_files(&self, world: &World, interrupted_root: Option<&[u8]>) -> Result<RecoveryKey, Failure> {
-        let is_own_key =
-            |path: &Path| RecoveryKey::read(path).is_ok_and(|key| Some(&key.root()[..]) == interrupted_root);
+    /// Returns a new root key, or the key of the interrupted `init` whose certificate is
+    /// `interrupted_root`.
+    fn check_files(
+        &self,
+        world: &World,
+        interrupted_root: Option<&[u8]>,
+    ) -> Result<RecoveryKey, Failure> {
+        let is_own_key = |path: &Path| {
+            RecoveryKey::read(path).is_ok_and(|key| Some(&key.root()[..]) == interrupted_root)
+        };
         let root = match self.recovery_key.symlink_metadata() {
             Err(_) => RecoveryKey::generate(world)?,
             Ok(_) if is_own_key(&self.recovery_key) => RecoveryKey::read(&self.recovery_key)?,
@@ -102,7 +130,9 @@ impl Founding {
                     FailureKind::AlreadyExists,
                     format_args!("{} already exists", self.recovery_key.display()),
                 )
-                .hint("it may be the key of another cluster; choose another file with --recovery-key"));
+                .hint(
+                    "it may be the key of another cluster; choose another file with --recovery-key",
+                ));
             }
         };
 
@@ -133,7 +163,8 @@ pub async fn found_local(
     let _lock = directory.lock().await?;
     check_no_cluster(directory)?;
 
-    let mut enrolment = Enrolment::new(directory, host.describe(world, ClusterId(0), Vec::new(), None).await?);
+    let mut enrolment =
+        Enrolment::new(directory, host.describe(world, ClusterId(0), Vec::new(), None).await?);
     enrolment.add_local(nodes);
 
     local_file::replace(&directory.path(INITIALISING), &root.root(), 0o644)?;
@@ -146,7 +177,9 @@ pub async fn found_local(
 /// After an interrupted `init`, returns the root certificate that identifies its files.
 fn check_no_cluster(directory: &MachineDirectory) -> Result<Option<Vec<u8>>, Failure> {
     let interrupted_root = std::fs::read(directory.path(INITIALISING)).ok();
-    if interrupted_root.is_none() && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists()) {
+    if interrupted_root.is_none()
+        && (directory.find()?.is_some() || directory.path(FIRST.to_string()).exists())
+    {
         let message = format!("{} belongs to a cluster already", directory.root().display());
         return Err(Failure::new(FailureKind::AlreadyExists, message)
             .hint("see `dfs-cli disks list`; `dfs-cli leave` ends that"));
@@ -173,10 +206,12 @@ async fn create_cluster(
     // Discard the data of an interrupted `init`.
     let data = directory.data_of(&node).unwrap_or_default();
     if data.exists() {
-        std::fs::remove_dir_all(&data).map_err(|cause| Failure::local_file("remove", &data, &cause))?;
+        std::fs::remove_dir_all(&data)
+            .map_err(|cause| Failure::local_file("remove", &data, &cause))?;
     }
 
-    // The cluster has no issuer yet, so sign the node's first certificate with the root key. Also store the node's key as pending, so that the enrolment registers the same key.
+    // The cluster has no issuer yet, so sign the node's first certificate with the root key. Also
+    // store the node's key as pending, so that the enrolment registers the same key.
     let node_key = OwnKey::generate(world);
     directory.remove_identity(HOST)?;
     directory.write_key(Enrolment::pending_name(Role::Metadata, 0), node_key)?;
@@ -185,25 +220,40 @@ async fn create_cluster(
     directory.write_certificate("ca", &[root.root()])?;
 
     enrolment.file.metadata = vec![address.into()];
-    let settings = directory.settings(&enrolment.file, &node, |sources| NodeSettings::load(FIRST.role, sources))?;
+    let settings = directory
+        .settings(&enrolment.file, &node, |sources| NodeSettings::load(FIRST.role, sources))?;
 
-    with_node(NodeSettings { may_be_empty: true, ..settings }, directory.program.build, async |node| {
-        let cluster = InitialiseCluster { members: [(FIRST.id, address)].into(), settings: cluster_settings };
-        node.initialise(cluster).await.map_err(|error| Failure::new(FailureKind::Other, error))?;
+    with_node(
+        NodeSettings { may_be_empty: true, ..settings },
+        directory.program.build,
+        async |node| {
+            let cluster = InitialiseCluster {
+                members: [(FIRST.id, address)].into(),
+                settings: cluster_settings,
+            };
+            node.initialise(cluster)
+                .await
+                .map_err(|error| Failure::new(FailureKind::Other, error))?;
 
-        let admin = Client::new(world, admin, vec![address], ClientSettings::default())?;
-        admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await.map_err(|error| {
-            Failure::from(error)
-                .hint(format_args!("check that this machine can reach itself at {address}, or give another --address"))
-        })?;
+            let admin = Client::new(world, admin, vec![address], ClientSettings::default())?;
+            admin.joining().set_issuer(&root.new_issuer(world, &admin).await?).await.map_err(
+                |error| {
+                    Failure::from(error).hint(format_args!(
+                        "check that this machine can reach itself at {address}, or give another \
+                         --address"
+                    ))
+                },
+            )?;
 
-        let invitation = admin.joining().invite(InvitedRole::Metadata, 1, INVITATION_TIME).await?;
-        let joiner = invitation.client(world, ClientSettings::default())?;
-        let file = enrolment.complete(world, &joiner).await?;
+            let invitation =
+                admin.joining().invite(InvitedRole::Metadata, 1, INVITATION_TIME).await?;
+            let joiner = invitation.client(world, ClientSettings::default())?;
+            let file = enrolment.complete(world, &joiner).await?;
 
-        finish(&admin, &file).await?;
-        tokio::join!(joiner.close(), admin.close());
-        Ok(file)
-    })
+            finish(&admin, &file).await?;
+            tokio::join!(joiner.close(), admin.close());
+            Ok(file)
+        },
+    )
     .await
 }

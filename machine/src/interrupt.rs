@@ -6,7 +6,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Receives SIGINT, SIGTERM and SIGHUP.
 ///
-/// Once it is created, these signals no longer terminate the process. SIGHUP stays ignored in a process that was started with `nohup`.
+/// Once it is created, these signals no longer terminate the process. SIGHUP stays ignored in a
+/// process that was started with `nohup`.
 pub struct Interrupt {
     interrupt: Signal,
     terminate: Signal,
@@ -23,7 +24,9 @@ impl Interrupt {
             Ok(Interrupt { interrupt, terminate, hangup })
         };
 
-        install().map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot handle signals: {cause}")))
+        install().map_err(|cause| {
+            Failure::new(FailureKind::Other, format_args!("cannot handle signals: {cause}"))
+        })
     }
 
     /// Waits for the next SIGINT, SIGTERM or SIGHUP.
@@ -44,15 +47,17 @@ impl Interrupt {
 }
 
 /// True if SIGHUP was ignored when the process started.
-static IGNORES_HANGUP: LazyLock<bool> =
-    LazyLock::new(|| std::fs::read_to_string("/proc/self/status").is_ok_and(|status| ignores_hangup(&status)));
+static IGNORES_HANGUP: LazyLock<bool> = LazyLock::new(|| {
+    std::fs::read_to_string("/proc/self/status").is_ok_and(|status| ignores_hangup(&status))
+});
 
 /// Returns true if the text of `/proc/PID/status` shows SIGHUP as ignored.
 ///
 /// SIGHUP is the lowest bit of the `SigIgn` mask; see proc_pid_status(5).
 fn ignores_hangup(status: &str) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .is_some_and(|mask| mask & 1 == 1)
 }
 
 #[cfg(test)]
@@ -61,7 +66,9 @@ mod tests {
 
     #[test]
     fn nohup_is_recognised() {
-        let status = |mask| format!("Name:\tdfs-cli\nSigBlk:\t0000000000000001\nSigIgn:\t{mask}\nSigCgt:\t0\n");
+        let status = |mask| {
+            format!("Name:\tdfs-cli\nSigBlk:\t0000000000000001\nSigIgn:\t{mask}\nSigCgt:\t0\n")
+        };
         assert!(ignores_hangup(&status("0000000000001001")));
         assert!(!ignores_hangup(&status("0000000000001000")) && !ignores_hangup(""));
     }

@@ -30,7 +30,8 @@ const S3_LISTEN_DEFAULT: &str = "127.0.0.1:9000";
 pub struct Joining {
     /// One empty directory on each disk.
     pub data: Vec<NamedPath>,
-    /// The nodes to add to a local cluster. They take the place of `data` and of the role in the invitation.
+    /// The nodes to add to a local cluster. They take the place of `data` and of the role in the
+    /// invitation.
     pub local: Vec<LocalPlace>,
     /// The checks that are skipped.
     pub waivers: Waivers,
@@ -69,29 +70,47 @@ impl Joining {
         let existing_file = directory.find()?;
         if let Some(file) = &existing_file {
             if file.cluster != invitation.cluster {
-                let message =
-                    format!("this invitation is for another cluster than {}, which this machine is in", file.cluster);
+                let message = format!(
+                    "this invitation is for another cluster than {}, which this machine is in",
+                    file.cluster
+                );
                 return Err(Failure::new(FailureKind::AlreadyExists, message)
                     .hint("run `dfs-cli leave` first, or use another --dir"));
             }
 
             self.host.check_same(file)?;
-            if self.plan(Enrolment::new(directory, file.clone()), &invitation.role, directory)?.is_empty() {
+            if self
+                .plan(Enrolment::new(directory, file.clone()), &invitation.role, directory)?
+                .is_empty()
+            {
                 return Ok((file.clone(), false));
             }
         }
 
         let (client, leadership) = connect(world, invitation).await?;
-        let peer = leadership.leader.or(leadership.members.first().copied()).map(|member| member.address);
+        let peer =
+            leadership.leader.or(leadership.members.first().copied()).map(|member| member.address);
         let (file, is_new) = match existing_file {
             Some(file) => (file, false),
-            None => (self.host.describe(world, invitation.cluster, invitation.addresses.clone(), peer).await?, true),
+            None => (
+                self.host
+                    .describe(world, invitation.cluster, invitation.addresses.clone(), peer)
+                    .await?,
+                true,
+            ),
         };
 
         let has_metadata = file.nodes_of(Role::Metadata).next().is_some();
-        if !is_new && has_metadata && self.local.is_empty() && invitation.role == InvitedRole::Metadata {
-            return Err(Failure::new(FailureKind::AlreadyExists, "this machine has a metadata node already")
-                .hint("add disks with `dfs-cli disks add`"));
+        if !is_new
+            && has_metadata
+            && self.local.is_empty()
+            && invitation.role == InvitedRole::Metadata
+        {
+            return Err(Failure::new(
+                FailureKind::AlreadyExists,
+                "this machine has a metadata node already",
+            )
+            .hint("add disks with `dfs-cli disks add`"));
         }
 
         let enrolment = self.plan(Enrolment::new(directory, file), &invitation.role, directory)?;
@@ -111,7 +130,9 @@ impl Joining {
         let lacks = |role| enrolment.file.nodes_of(role).next().is_none();
         match role {
             _ if !self.local.is_empty() => enrolment.add_local(&self.local),
-            InvitedRole::Metadata if lacks(Role::Metadata) => enrolment.add(Role::Metadata, enrolment.file.port),
+            InvitedRole::Metadata if lacks(Role::Metadata) => {
+                enrolment.add(Role::Metadata, enrolment.file.port)
+            }
             InvitedRole::Gateway if lacks(Role::Gateway) => {
                 let (port, settings) = self.gateway.settings(directory)?;
                 enrolment.file.settings.gateway.extend(settings);
@@ -140,7 +161,8 @@ pub async fn join_user(
     let existing_key = earlier_key(path, invitation)?;
     let (client, _) = connect(world, invitation).await?;
 
-    // Try the user's existing key first, which does not use up the invitation. If it was revoked, join with a new key.
+    // Try the user's existing key first, which does not use up the invitation. If it was revoked,
+    // join with a new key.
     let mut accepted_join = None;
     if let Some(key) = existing_key {
         match client.joining().join(key, "", &[]).await {
@@ -156,8 +178,13 @@ pub async fn join_user(
 
     let (_, chain) = reply.certificates.swap_remove(0);
     let identity = Identity::from_parts(&invitation.root, chain, key).map_err(ClientError::from)?;
-    let host_names = invitation.addresses.iter().filter(|address| matches!(address, HostAddress::Name { .. })).cloned();
-    let addresses = host_names.chain(reply.members.iter().map(|member| member.address.into())).collect();
+    let host_names = invitation
+        .addresses
+        .iter()
+        .filter(|address| matches!(address, HostAddress::Name { .. }))
+        .cloned();
+    let addresses =
+        host_names.chain(reply.members.iter().map(|member| member.address.into())).collect();
     crate::client_file::write(path, reply.cluster, addresses, &identity, key)?;
 
     if host_in(machine, reply.cluster).is_some() {
@@ -172,8 +199,13 @@ pub async fn join_user(
 
 /// Joins as a user with a new key. Returns the key and the cluster's reply.
 ///
-/// The key is first stored at `key_path`, so that an interrupted command sends the same key when it runs again.
-async fn join_with_new_key(world: &World, client: &Client, key_path: &Path) -> Result<(OwnKey, Joined), Failure> {
+/// The key is first stored at `key_path`, so that an interrupted command sends the same key when it
+/// runs again.
+async fn join_with_new_key(
+    world: &World,
+    client: &Client,
+    key_path: &Path,
+) -> Result<(OwnKey, Joined), Failure> {
     let stored_key = read_key(&crate::system::Linux, key_path)?;
     let key = stored_key.unwrap_or_else(|| OwnKey::generate(world));
     local_file::replace(key_path, key.to_pem().as_bytes(), 0o600)?;
@@ -190,7 +222,8 @@ async fn join_with_new_key(world: &World, client: &Client, key_path: &Path) -> R
 impl GatewayOptions {
     /// Checks that a gateway could start with these options, and returns its port and settings.
     fn settings(&self, directory: &MachineDirectory) -> Result<(u16, toml::Table), Failure> {
-        let listen = self.s3_listen.unwrap_or_else(|| S3_LISTEN_DEFAULT.parse().expect("it is an address"));
+        let listen =
+            self.s3_listen.unwrap_or_else(|| S3_LISTEN_DEFAULT.parse().expect("it is an address"));
         if !listen.ip().is_loopback() && self.tls_certificate.is_none() && !self.allow_http {
             return Err(Failure::new(
                 FailureKind::Usage,
@@ -209,13 +242,15 @@ impl GatewayOptions {
             table.insert("allow_http".to_owned(), true.into());
         }
 
-        for (key, path) in [("tls_certificate", &self.tls_certificate), ("tls_key", &self.tls_key)] {
+        for (key, path) in [("tls_certificate", &self.tls_certificate), ("tls_key", &self.tls_key)]
+        {
             let Some(path) = path else { continue };
             let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
 
             let user = crate::privileges::user_name(directory.privileges.owner.user);
             let advice = format!("the user {user} must be able to read it");
-            std::fs::File::open(&path).map_err(|cause| Failure::local_file("read", &path, &cause).hint(advice))?;
+            std::fs::File::open(&path)
+                .map_err(|cause| Failure::local_file("read", &path, &cause).hint(advice))?;
             table.insert(key.to_owned(), path.display().to_string().into());
         }
         Ok((listen.port(), table))
@@ -232,7 +267,11 @@ pub(crate) fn earlier_key(path: &Path, invitation: &Invitation) -> Result<Option
 
     let file = ClusterFile::find(path).map_err(|_| crate::client_file::exists(path))?;
     let peer = file.identity().map_err(ClientError::from)?.peer().clone();
-    let role = if peer.role == Role::Admin { InvitedRole::Admin(peer.name) } else { InvitedRole::User(peer.name) };
+    let role = if peer.role == Role::Admin {
+        InvitedRole::Admin(peer.name)
+    } else {
+        InvitedRole::User(peer.name)
+    };
     let is_same_cluster = file.cluster == Some(invitation.cluster);
     if is_same_cluster && role == invitation.role {
         return Ok(file.key.read(IdentityPart::Key).ok().and_then(|pem| OwnKey::from_pem(&pem)));
@@ -250,7 +289,11 @@ async fn connect(world: &World, invitation: &Invitation) -> Result<(Client, Lead
     check_validity_period(world, invitation)?;
 
     let client = invitation.client(world, ClientSettings::default())?;
-    let leadership = client.admin().who_leads().await.map_err(|error| explain_connect_error(error, invitation))?;
+    let leadership = client
+        .admin()
+        .who_leads()
+        .await
+        .map_err(|error| explain_connect_error(error, invitation))?;
     Ok((client, leadership))
 }
 
@@ -284,7 +327,8 @@ fn explain_connect_error(error: ClientError, invitation: &Invitation) -> Failure
     let ClientError::Unreachable { cause: CallError::Unreachable(reason), .. } = &error else {
         return error.into();
     };
-    let addresses = invitation.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let addresses =
+        invitation.addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
 
     // Suspect a wrong address only if all of the invitation's addresses look wrong from here.
     let doubts = invitation.addresses.iter().map(|address| match address {
@@ -297,18 +341,22 @@ fn explain_connect_error(error: ClientError, invitation: &Invitation) -> Failure
         UnreachableReason::OwnCertificate(CertificateFault::Expired) => {
             (FailureKind::Denied, "the invitation has expired".to_owned(), NEW_INVITATION)
         }
-        UnreachableReason::OwnCertificate(CertificateFault::Superseded) => {
-            (FailureKind::Denied, "the invitation was made before `certs rotate`".to_owned(), NEW_INVITATION)
-        }
+        UnreachableReason::OwnCertificate(CertificateFault::Superseded) => (
+            FailureKind::Denied,
+            "the invitation was made before `certs rotate`".to_owned(),
+            NEW_INVITATION,
+        ),
         UnreachableReason::PeerCertificate(CertificateFault::UnknownAuthority)
         | UnreachableReason::Hello(Refusal::WrongCluster) => (
             FailureKind::Refused,
             format!("the invitation is of another cluster than the one at {addresses}"),
             NEW_INVITATION,
         ),
-        UnreachableReason::UnknownHost => {
-            (FailureKind::Unavailable, format!("cannot resolve {addresses}"), "check the name servers of this machine")
-        }
+        UnreachableReason::UnknownHost => (
+            FailureKind::Unavailable,
+            format!("cannot resolve {addresses}"),
+            "check the name servers of this machine",
+        ),
         UnreachableReason::Hello(Refusal::UnsupportedVersion) => (
             FailureKind::Refused,
             "this build is too old or too new for the cluster".to_owned(),
@@ -317,7 +365,8 @@ fn explain_connect_error(error: ClientError, invitation: &Invitation) -> Failure
         UnreachableReason::Silent if let Some(doubt) = doubt => (
             FailureKind::Unavailable,
             format!("no response from {addresses}; {doubt}"),
-            "if that machine has announced a wrong address, run `dfs-cli set-address` there, and invite again; otherwise check its service and its firewall",
+            "if that machine has announced a wrong address, run `dfs-cli set-address` there, and \
+             invite again; otherwise check its service and its firewall",
         ),
         UnreachableReason::Silent => (
             FailureKind::Unavailable,

@@ -1,6 +1,8 @@
 //! The label of a data directory: a file that names its node and its cluster.
 //!
-//! In a freshly prepared directory, the file is called `NEW`. A node needs it to start without data, so an empty mount point is never mistaken for a new disk. The node renames the file to `NODE` once the cluster has accepted the disk.
+//! In a freshly prepared directory, the file is called `NEW`. A node needs it to start without
+//! data, so an empty mount point is never mistaken for a new disk. The node renames the file to
+//! `NODE` once the cluster has accepted the disk.
 
 use super::file::text;
 use crate::system::System;
@@ -18,8 +20,8 @@ const SETTLED: &str = "NODE";
 const SEPARATOR: &str = " of the cluster ";
 
 /// What to do about a directory that has the label of another node.
-pub const MOUNT_ADVICE: &str =
-    "mount each disk at the directory that `dfs-cli disks list` shows for its node; wipe and replace none";
+pub const MOUNT_ADVICE: &str = "mount each disk at the directory that `dfs-cli disks list` shows \
+                                for its node; wipe and replace none";
 
 /// Identifies the node that owns a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +37,8 @@ pub struct DiskLabel {
 impl DiskLabel {
     /// Reads the label of a directory. A damaged one counts as absent.
     pub fn read(system: &dyn System, directory: &Path) -> io::Result<Option<DiskLabel>> {
-        // Read `NEW` first, so that a concurrent rename to `NODE` cannot make both reads miss the label.
+        // Read `NEW` first, so that a concurrent rename to `NODE` cannot make both reads miss the
+        // label.
         let new = read_file(system, &directory.join(NEW))?;
         Ok(read_file(system, &directory.join(SETTLED))?.or(new))
     }

@@ -1,4 +1,5 @@
-//! Takes a machine out of its cluster. Each step can be repeated, so the command can be interrupted.
+//! Takes a machine out of its cluster. Each step can be repeated, so the command can be
+//! interrupted.
 
 use crate::directory::MachineDirectory;
 use crate::file::{MachineFile, MachineNode};
@@ -25,7 +26,11 @@ pub struct LeftData {
 }
 
 /// Returns this machine's gateways, or none if another host is known to run a gateway.
-pub async fn last_gateways(world: &World, directory: &MachineDirectory, file: &MachineFile) -> Vec<NodeName> {
+pub async fn last_gateways(
+    world: &World,
+    directory: &MachineDirectory,
+    file: &MachineFile,
+) -> Vec<NodeName> {
     let own_gateways: Vec<_> = file.nodes_of(Role::Gateway).map(|node| node.name).collect();
     let Ok(client) = directory.client(world, file) else { return own_gateways };
     if own_gateways.is_empty() {
@@ -35,8 +40,9 @@ pub async fn last_gateways(world: &World, directory: &MachineDirectory, file: &M
     let all_gateways = client.admin().nodes().await.map(|nodes| nodes.gateways).unwrap_or_default();
     client.close().await;
 
-    let runs_elsewhere =
-        all_gateways.iter().any(|gateway| gateway.host != file.name && gateway.is_running == Some(true));
+    let runs_elsewhere = all_gateways
+        .iter()
+        .any(|gateway| gateway.host != file.name && gateway.is_running == Some(true));
     if runs_elsewhere { Vec::new() } else { own_gateways }
 }
 
@@ -63,16 +69,23 @@ pub async fn leave(
     let put_aside = |node: &MachineNode| {
         let data = directory.data_of(node)?;
 
-        // Rename the data directory of a metadata node: the next cluster may give a node of this machine the same name.
+        // Rename the data directory of a metadata node: the next cluster may give a node of this
+        // machine the same name.
         let new_path = data.with_added_extension(format!("of-{}", file.cluster));
-        let has_moved = node.name.role == Role::Metadata && directory.system.rename(&data, &new_path).is_ok();
+        let has_moved =
+            node.name.role == Role::Metadata && directory.system.rename(&data, &new_path).is_ok();
 
         let removal = retirement.removals.get(&node.name).copied();
-        Some(LeftData { node: node.name, directory: if has_moved { new_path } else { data }, removal })
+        Some(LeftData {
+            node: node.name,
+            directory: if has_moved { new_path } else { data },
+            removal,
+        })
     };
     let left_data = file.nodes.iter().filter_map(put_aside).collect();
 
-    // Wait until the service itself has exited, not only its nodes: it cannot serve the next cluster.
+    // Wait until the service itself has exited, not only its nodes: it cannot serve the next
+    // cluster.
     serve::wait_for_stop(directory, &file.nodes, || false).await?;
     Ok(left_data)
 }
@@ -100,8 +113,13 @@ async fn remove_nodes(
             return Ok((retirement, current_file));
         }
 
-        // Another command has changed the nodes during the drain. Start again, and remember which nodes are drained.
-        drained_nodes = retirement.removals.into_iter().filter(|(_, removal)| *removal == Removal::Drained).collect();
+        // Another command has changed the nodes during the drain. Start again, and remember which
+        // nodes are drained.
+        drained_nodes = retirement
+            .removals
+            .into_iter()
+            .filter(|(_, removal)| *removal == Removal::Drained)
+            .collect();
         file = current_file;
     }
 }
@@ -110,10 +128,15 @@ async fn remove_nodes(
 async fn check_can_leave(client: &Client, file: &MachineFile) -> Result<Option<NodeName>, Failure> {
     let cluster_nodes = client.admin().nodes().await.map_err(|error| match error {
         // A revoked key does not prove that the host was removed: its nodes may still hold data.
-        ClientError::Refused(Refusal::Revoked) => {
-            Failure::new(FailureKind::Denied, "the key of this machine was revoked, so it cannot check that its data has moved").hint(
-                format_args!("add --force when `dfs-cli nodes` no longer lists it; an administrator can use `drain` and `nodes remove` with --host {}", file.name))
-        }
+        ClientError::Refused(Refusal::Revoked) => Failure::new(
+            FailureKind::Denied,
+            "the key of this machine was revoked, so it cannot check that its data has moved",
+        )
+        .hint(format_args!(
+            "add --force when `dfs-cli nodes` no longer lists it; an administrator can use \
+             `drain` and `nodes remove` with --host {}",
+            file.name
+        )),
         error => error.into(),
     })?;
 
@@ -121,7 +144,9 @@ async fn check_can_leave(client: &Client, file: &MachineFile) -> Result<Option<N
         original::check(file, node, &cluster_nodes)?;
     }
 
-    let is_member = |name: &NodeName| cluster_nodes.metadata.iter().any(|member| member.address.node == name.id);
+    let is_member = |name: &NodeName| {
+        cluster_nodes.metadata.iter().any(|member| member.address.node == name.id)
+    };
     let own_member = file.nodes_of(Role::Metadata).map(|node| node.name).find(is_member);
     if let Some(member) = own_member {
         check_majority(member, &cluster_nodes.metadata)?;
@@ -138,16 +163,23 @@ async fn remove_host(
 ) -> Result<(), Failure> {
     if let Some(node) = member {
         client.admin().remove_metadata_node(node.id).await.map_err(|error| {
-            Failure::from(error).hint("the storage nodes are removed already; see `dfs-cli status`, and run this again")
+            Failure::from(error).hint(
+                "the storage nodes are removed already; see `dfs-cli status`, and run this again",
+            )
         })?;
         directory.note(format_args!(
-            "removed {node}; it knew the signing key, so an administrator should run `dfs-cli certs rotate`"
+            "removed {node}; it knew the signing key, so an administrator should run `dfs-cli \
+             certs rotate`"
         ));
     }
 
     match client.joining().remove_host(&file.name).await {
-        // `Revoked` counts as success: the removal revokes this key, which can close the connection before the reply.
-        Ok(()) | Err(ClientError::Refused(Refusal::Revoked | Refusal::Join(JoinRefusal::UnknownHost))) => Ok(()),
+        // `Revoked` counts as success: the removal revokes this key, which can close the connection
+        // before the reply.
+        Ok(())
+        | Err(ClientError::Refused(Refusal::Revoked | Refusal::Join(JoinRefusal::UnknownHost))) => {
+            Ok(())
+        }
         Err(error) => Err(error.into()),
     }
 }
@@ -156,12 +188,18 @@ async fn remove_host(
 ///
 /// The leader checks this too, but only after the disks have been drained.
 fn check_majority(node: NodeName, members: &[MetadataNodeInfo]) -> Result<(), Failure> {
-    let other_voters = || members.iter().filter(|member| member.address.node != node.id && member.votes);
+    let other_voters =
+        || members.iter().filter(|member| member.address.node != node.id && member.votes);
 
     if members.len() == 1 {
         Err(Failure::new(FailureKind::Refused, format_args!("{node} is the only metadata node"))
-            .hint("add another with `dfs-cli invite metadata` first; --force gives up the whole cluster"))
-    } else if other_voters().filter(|member| member.responds()).count() <= other_voters().count() / 2 {
+            .hint(
+                "add another with `dfs-cli invite metadata` first; --force gives up the whole \
+                 cluster",
+            ))
+    } else if other_voters().filter(|member| member.responds()).count()
+        <= other_voters().count() / 2
+    {
         Err(Failure::new(
             FailureKind::Refused,
             format_args!("the metadata nodes would have no majority without {node}"),

@@ -1,4 +1,5 @@
-//! The nodes of a local cluster. Each has a directory of its own, its *home*, and runs only when it is asked to.
+//! The nodes of a local cluster. Each has a directory of its own, its *home*, and runs only when it
+//! is asked to.
 //!
 //! ```text
 //! node.toml    its settings, in place of those in machine.toml
@@ -60,20 +61,24 @@ struct StartRequest {
 
 /// Asks the service to start the node in `home`, with `program` and this process's environment.
 pub fn request_start(home: &Path, program: &Path) -> Result<(), Failure> {
-    let request = StartRequest { program: program.into(), environment: std::env::vars_os().collect() };
-    let text = serde_json::to_vec(&request).map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let request =
+        StartRequest { program: program.into(), environment: std::env::vars_os().collect() };
+    let text =
+        serde_json::to_vec(&request).map_err(|error| Failure::new(FailureKind::Other, error))?;
     local_file::replace(&home.join(START), &text, 0o600)
 }
 
 /// Starts a node as its [`START`] file requests. Also writes any error to the node's log.
 pub(crate) fn start(home: &Path, arguments: &[OsString]) -> io::Result<Child> {
     let start = || {
-        let StartRequest { program, environment } = serde_json::from_slice(&std::fs::read(home.join(START))?)?;
+        let StartRequest { program, environment } =
+            serde_json::from_slice(&std::fs::read(home.join(START))?)?;
         spawn(Command::new(program).args(arguments).env_clear().envs(environment), home)
     };
 
     let outcome = start().inspect_err(|cause| {
-        let _ = log_file::open(&home.join(LOG)).and_then(|mut log| writeln!(log, "error: cannot start it: {cause}"));
+        let _ = log_file::open(&home.join(LOG))
+            .and_then(|mut log| writeln!(log, "error: cannot start it: {cause}"));
     });
 
     let _ = std::fs::remove_file(home.join(START));

@@ -51,7 +51,9 @@ impl LockFile {
     }
 
     fn attempt(&self, kind: LockKind) -> Result<Option<Lock>, Failure> {
-        self.system.try_lock(&self.path, kind).map_err(|cause| Failure::local_file("lock", &self.path, &cause))
+        self.system
+            .try_lock(&self.path, kind)
+            .map_err(|cause| Failure::local_file("lock", &self.path, &cause))
     }
 }
 
@@ -63,7 +65,10 @@ mod tests {
     #[tokio::test]
     async fn a_process_that_tests_the_lock_is_not_taken_for_its_holder() {
         let directory = tempfile::tempdir().unwrap();
-        let lock = LockFile { path: directory.path().join("lock"), system: Arc::new(crate::system::Linux) };
+        let lock = LockFile {
+            path: directory.path().join("lock"),
+            system: Arc::new(crate::system::Linux),
+        };
         let test = lock.attempt(LockKind::Shared).unwrap();
         assert!(!lock.is_held().unwrap());
         assert!(lock.try_acquire().now_or_never().is_none(), "it waits for the test");

@@ -1,4 +1,5 @@
-//! The mirrors that a machine runs. It has two client files for each, and no other state. See ADR 0064.
+//! The mirrors that a machine runs. It has two client files for each, and no other state. See
+//! ADR 0064.
 //!
 //! ```text
 //! mirror-INODE.source.toml   for the cluster of the source
@@ -14,8 +15,8 @@ use crate::join::{earlier_key, join_user};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::mirror_name;
 use dfs_client::{
-    Client, ClientError, ClientSettings, FileName, InodeId, Invitation, MirrorError, MirrorRunner, Mirrors,
-    RoundLimits, RoundProgress, TargetOptions,
+    Client, ClientError, ClientSettings, FileName, InodeId, Invitation, MirrorError, MirrorRunner,
+    Mirrors, RoundLimits, RoundProgress, TargetOptions,
 };
 use dfs_core::wire::metadata::{InvitedRole, MirrorRefusal, MirrorRole, MirrorStatus, MirrorWork};
 use dfs_transport::world::World;
@@ -43,7 +44,8 @@ pub struct InvitedSource {
     client: Client,
     /// The client file.
     ///
-    /// It has a temporary name until the mirror is added, so that a refused command can be repeated.
+    /// It has a temporary name until the mirror is added, so that a refused command can be
+    /// repeated.
     path: PathBuf,
     /// The status of the source directory.
     pub status: MirrorStatus,
@@ -57,7 +59,9 @@ impl MachineDirectory {
 
     /// Returns the mirrored directories that have a client file with this suffix.
     fn mirrors_with(&self, suffix: &str) -> Result<Vec<InodeId>, Failure> {
-        let parse_root = |name: &String| name.strip_prefix("mirror-")?.strip_suffix(suffix)?.parse().ok().map(InodeId);
+        let parse_root = |name: &String| {
+            name.strip_prefix("mirror-")?.strip_suffix(suffix)?.parse().ok().map(InodeId)
+        };
         Ok(self.mirror_files()?.iter().filter_map(parse_root).collect())
     }
 
@@ -95,7 +99,8 @@ pub async fn run(world: &World, machine: &MachineDirectory, root: InodeId) -> Re
     };
     let revoked_key = mirror.run(world).await?;
 
-    // Delete the client files only if they still have this key: `mirror add` may have replaced them for a new mirror.
+    // Delete the client files only if they still have this key: `mirror add` may have replaced them
+    // for a new mirror.
     let _lock = machine.lock().await?;
     if connector(TARGET)(world, ClientSettings::default())?.key_id() == revoked_key {
         tracing::info!("the key of the mirror is revoked, so its client files are deleted");
@@ -105,7 +110,8 @@ pub async fn run(world: &World, machine: &MachineDirectory, root: InodeId) -> Re
 }
 
 impl<'m> MachineMirror<'m> {
-    /// Checks that the machine belongs to the cluster of `admin`. `directory` is `None` for the root of the tree.
+    /// Checks that the machine belongs to the cluster of `admin`. `directory` is `None` for the
+    /// root of the tree.
     pub async fn new(
         world: &'m World,
         machine: &'m MachineDirectory,
@@ -113,9 +119,16 @@ impl<'m> MachineMirror<'m> {
         directory: Option<FileName>,
     ) -> Result<MachineMirror<'m>, Failure> {
         let file = machine.read()?;
-        if admin.admin().who_leads().await?.cluster.is_some_and(|cluster| cluster.id != file.cluster) {
+        if admin
+            .admin()
+            .who_leads()
+            .await?
+            .cluster
+            .is_some_and(|cluster| cluster.id != file.cluster)
+        {
             let message = format!("the machine {} belongs to another cluster", file.name);
-            return Err(Failure::new(FailureKind::Usage, message).hint("choose the right one with --cluster or --dir"));
+            return Err(Failure::new(FailureKind::Usage, message)
+                .hint("choose the right one with --cluster or --dir"));
         }
 
         Ok(MachineMirror { world, machine, host: file.name, admin, directory })
@@ -141,19 +154,30 @@ impl<'m> MachineMirror<'m> {
             return Err(wrong_invitation("this invitation is not for a mirror"));
         };
         if Some(invitation.cluster) == self.admin.cluster_id() {
-            return Err(wrong_invitation("this invitation is of the cluster that would be the target"));
+            return Err(wrong_invitation(
+                "this invitation is of the cluster that would be the target",
+            ));
         }
 
         let path = self.machine.path(format!("mirror-{}-{user}.toml", invitation.cluster));
-        // Reuse the key of another mirror with the same source user, if any. With that key, a used invitation works again.
-        let mut source_files =
-            self.machine.mirrors_with(SOURCE)?.into_iter().map(|root| self.machine.mirror_file(root, SOURCE));
-        if let Some(existing_file) = source_files.find(|file| matches!(earlier_key(file, invitation), Ok(Some(_)))) {
-            std::fs::copy(&existing_file, &path).map_err(|cause| Failure::local_file("write", &path, &cause))?;
+        // Reuse the key of another mirror with the same source user, if any. With that key, a used
+        // invitation works again.
+        let mut source_files = self
+            .machine
+            .mirrors_with(SOURCE)?
+            .into_iter()
+            .map(|root| self.machine.mirror_file(root, SOURCE));
+        if let Some(existing_file) =
+            source_files.find(|file| matches!(earlier_key(file, invitation), Ok(Some(_))))
+        {
+            std::fs::copy(&existing_file, &path)
+                .map_err(|cause| Failure::local_file("write", &path, &cause))?;
         }
 
         self.join(invitation, &path).await.map_err(|failure| match failure.kind {
-            FailureKind::Denied => failure.hint("`dfs-cli mirror allow` at the other site prints a new one"),
+            FailureKind::Denied => {
+                failure.hint("`dfs-cli mirror allow` at the other site prints a new one")
+            }
             _ => failure,
         })?;
 
@@ -165,48 +189,70 @@ impl<'m> MachineMirror<'m> {
         });
         let names: Vec<_> = candidates.iter().map(mirror_name).collect();
 
-        // Without `name`, prefer the directory that has the target's name, and otherwise accept a sole candidate.
+        // Without `name`, prefer the directory that has the target's name, and otherwise accept a
+        // sole candidate.
         let preferred_name = name.or(self.directory.as_ref()).map_or(&[][..], FileName::as_bytes);
-        match candidates.iter().position(|status| status.directory.as_deref() == Some(preferred_name)) {
-            Some(index) => Ok(InvitedSource { client, path, status: candidates.swap_remove(index) }),
+        match candidates
+            .iter()
+            .position(|status| status.directory.as_deref() == Some(preferred_name))
+        {
+            Some(index) => {
+                Ok(InvitedSource { client, path, status: candidates.swap_remove(index) })
+            }
             None if candidates.len() == 1 && name.is_none() => {
                 Ok(InvitedSource { client, path, status: candidates.swap_remove(0) })
             }
             None if names.is_empty() => {
                 Err(wrong_invitation(&format!("{user} may mirror no directory of that cluster")))
             }
-            None => Err(Failure::new(FailureKind::Usage, format_args!("{user} may mirror {}", names.join(", ")))
-                .hint("choose one with --source")),
+            None => Err(Failure::new(
+                FailureKind::Usage,
+                format_args!("{user} may mirror {}", names.join(", ")),
+            )
+            .hint("choose one with --source")),
         }
     }
 
     async fn join(&self, invitation: &Invitation, path: &Path) -> Result<(), Failure> {
-        join_user(self.world, invitation, path, self.machine.root(), self.machine.program.notes).await.map(drop)
+        join_user(self.world, invitation, path, self.machine.root(), self.machine.program.notes)
+            .await
+            .map(drop)
     }
 
     /// Makes the directory the target of `source`, and creates it if necessary.
     ///
     /// Stores the mirror's keys on this machine, even if the directory is already a target.
-    pub async fn add(&self, source: InvitedSource, options: &TargetOptions) -> Result<(), MirrorError> {
+    pub async fn add(
+        &self,
+        source: InvitedSource,
+        options: &TargetOptions,
+    ) -> Result<(), MirrorError> {
         let name = source.status.directory.as_ref().and_then(|name| FileName::new(name).ok());
         self.mirrors().add(&source.client.mirrors(name), options).await?;
         self.store_keys(source).await.map_err(|failure| MirrorError::Caller(failure.into()))
     }
 
     /// Makes the next round compare both trees, with a new source if there is one.
-    pub async fn resync(&self, source: Option<InvitedSource>, accepts_versions: bool) -> Result<(), Failure> {
+    pub async fn resync(
+        &self,
+        source: Option<InvitedSource>,
+        accepts_versions: bool,
+    ) -> Result<(), Failure> {
         if source.is_none() {
             self.source_file(&self.mirrors().show().await?)?;
         }
 
-        self.mirrors().resync(source.as_ref().map(|source| &source.status), accepts_versions).await?;
+        self.mirrors()
+            .resync(source.as_ref().map(|source| &source.status), accepts_versions)
+            .await?;
         match source {
             Some(source) => self.store_keys(source).await,
             None => Ok(()),
         }
     }
 
-    /// Stores the client files for the source and the target under the names that the service looks for.
+    /// Stores the client files for the source and the target under the names that the service looks
+    /// for.
     async fn store_keys(&self, source: InvitedSource) -> Result<(), Failure> {
         source.client.close().await;
 
@@ -224,7 +270,10 @@ impl<'m> MachineMirror<'m> {
         }
 
         let path = self.machine.mirror_file(root, SOURCE);
-        self.machine.system.rename(&source.path, &path).map_err(|cause| Failure::local_file("write", &path, &cause))?;
+        self.machine
+            .system
+            .rename(&source.path, &path)
+            .map_err(|cause| Failure::local_file("write", &path, &cause))?;
         self.join(&invitation, &target_file).await?;
 
         // Revoke the invitation: it is still unused if this machine already had a key.
@@ -237,10 +286,13 @@ impl<'m> MachineMirror<'m> {
         if status.target().is_none() {
             return Err(ClientError::Refused(MirrorRefusal::NotTarget.into()).into());
         } else if !self.machine.system.has(&path) {
-            let host =
-                status.activity.as_ref().map_or("the machine on which the mirror was added", |activity| &activity.host);
+            let host = status
+                .activity
+                .as_ref()
+                .map_or("the machine on which the mirror was added", |activity| &activity.host);
             let message = format!("{} has no key for the source of this mirror", self.host);
-            return Err(Failure::new(FailureKind::NotFound, message).hint(format_args!("run this on {host}")));
+            return Err(Failure::new(FailureKind::NotFound, message)
+                .hint(format_args!("run this on {host}")));
         }
 
         Ok(path)
@@ -261,6 +313,8 @@ impl<'m> MachineMirror<'m> {
         let path = self.source_file(&status)?;
 
         let connect = |settings| Client::from_file(self.world, &path, settings);
-        Ok(MirrorRunner::new(self.admin, root, &self.host, &connect).take_over(is_verification, show, work).await?)
+        Ok(MirrorRunner::new(self.admin, root, &self.host, &connect)
+            .take_over(is_verification, show, work)
+            .await?)
     }
 }

@@ -1,6 +1,8 @@
 //! Distinguishes a mounted disk from its empty mount point.
 //!
-//! A directory is refused if a disk should be mounted at or above it, but is not. A mount is expected where fstab lists one, or where a node found its disk before. Any other directory on the system disk only gets a warning.
+//! A directory is refused if a disk should be mounted at or above it, but is not. A mount is
+//! expected where fstab lists one, or where a node found its disk before. Any other directory on
+//! the system disk only gets a warning.
 
 use crate::directory::MachineDirectory;
 use crate::system::System;
@@ -24,7 +26,10 @@ pub fn is_system_disk(system: &dyn System, device: u64, machine: Option<&Path>) 
 
 /// Returns the warning for a directory on the system disk.
 pub fn warning(path: &Path) -> String {
-    format!("{} is on the disk of the system, so chunks can fill that, and are lost with it", path.display())
+    format!(
+        "{} is on the disk of the system, so chunks can fill that, and are lost with it",
+        path.display()
+    )
 }
 
 /// Checks that the disk for a new storage node's directory is mounted.
@@ -38,13 +43,18 @@ pub fn check(machine: &MachineDirectory, path: &Path) -> Result<Option<String>, 
     let root = machine.root();
 
     let files = system.list(root).unwrap_or_default().into_iter().map(|name| machine.path(name));
-    let recorded_points = files.filter(|file| file.extension().is_some_and(|extension| extension == EXTENSION));
-    let recorded_points = recorded_points.filter_map(|file| Some(OsString::from_vec(system.read(&file).ok()?).into()));
+    let recorded_points =
+        files.filter(|file| file.extension().is_some_and(|extension| extension == EXTENSION));
+    let recorded_points = recorded_points
+        .filter_map(|file| Some(OsString::from_vec(system.read(&file).ok()?).into()));
 
-    // Resolve links in the mount points of fstab, because `path` has none. Skip mounted ones: a dead file server would block the call.
+    // Resolve links in the mount points of fstab, because `path` has none. Skip mounted ones: a
+    // dead file server would block the call.
     let mounted_points = read_table(system, MOUNTED);
-    let fstab_points = read_table(system, FSTAB).into_iter().filter(|point| !mounted_points.contains(point));
-    let expected_points = recorded_points.chain(fstab_points.map(|point| system.resolve(&point).unwrap_or(point)));
+    let fstab_points =
+        read_table(system, FSTAB).into_iter().filter(|point| !mounted_points.contains(point));
+    let expected_points =
+        recorded_points.chain(fstab_points.map(|point| system.resolve(&point).unwrap_or(point)));
 
     let Some(missing_point) = missing_mount(path, expected_points, &mounted_points) else {
         let is_on_system_disk = system
@@ -53,8 +63,12 @@ pub fn check(machine: &MachineDirectory, path: &Path) -> Result<Option<String>, 
         return Ok(is_on_system_disk.then(|| warning(path)));
     };
 
-    let message = format!("nothing is mounted at {}, so chunks would go to the wrong disk", missing_point.display());
-    Err(Failure::new(FailureKind::Refused, message).hint("mount the disk there; for a trial, add --same-disk"))
+    let message = format!(
+        "nothing is mounted at {}, so chunks would go to the wrong disk",
+        missing_point.display()
+    );
+    Err(Failure::new(FailureKind::Refused, message)
+        .hint("mount the disk there; for a trial, add --same-disk"))
 }
 
 /// Records the mount point of the disk that holds the node's `data` directory.
@@ -64,12 +78,17 @@ pub fn record(machine: &MachineDirectory, node: NodeName, data: &Path) -> Result
 
     let file = machine.path(format!("{node}.{EXTENSION}"));
     let bytes = point.as_os_str().as_bytes();
-    if system.read(&file).is_ok_and(|old| old == bytes) { Ok(()) } else { system.replace(&file, bytes, 0o644) }
+    if system.read(&file).is_ok_and(|old| old == bytes) {
+        Ok(())
+    } else {
+        system.replace(&file, bytes, 0o644)
+    }
 }
 
 /// Returns the mount point above or at `path` whose disk is missing, if any.
 ///
-/// Only the deepest expected mount point counts. It is satisfied by a mount there, or between it and `path`.
+/// Only the deepest expected mount point counts. It is satisfied by a mount there, or between it
+/// and `path`.
 fn missing_mount(
     path: &Path,
     expected_points: impl IntoIterator<Item = PathBuf>,
@@ -111,7 +130,8 @@ mod tests {
     fn a_disk_is_missing_if_it_should_be_mounted_below_the_file_system_that_has_the_directory() {
         let fstab = b"# /dev/old /srv ext4\nUUID=1 / ext4\n/dev/a\t/var  xfs\n/dev/b /mnt/disk\\0401/ xfs nofail\n/dev/c none swap\n/dev/d /var/d xfs\n";
         let mounted = mount_points(b"/dev/root / ext4 rw 0 0\n/dev/a /var xfs rw 0 0\n");
-        let missing_mount = |path: &str| missing_mount(Path::new(path), mount_points(fstab), &mounted);
+        let missing_mount =
+            |path: &str| missing_mount(Path::new(path), mount_points(fstab), &mounted);
 
         assert_eq!(missing_mount("/mnt/disk 1"), Some("/mnt/disk 1".into()));
         assert_eq!(missing_mount("/mnt/disk 1/dfs"), Some("/mnt/disk 1".into()));

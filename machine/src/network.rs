@@ -32,7 +32,8 @@ struct Interface {
 struct UnconfirmedPort {
     role: Role,
     port: u16,
-    /// Receives the leader's packets. `None` if the port could not be bound, usually because its node runs.
+    /// Receives the leader's packets. `None` if the port could not be bound, usually because its
+    /// node runs.
     socket: Option<TestSocket>,
 }
 
@@ -55,8 +56,11 @@ pub async fn own_address(peer: Option<SocketAddr>) -> Result<IpAddr, Failure> {
 
     match interfaces().as_slice() {
         [interface] => Ok(interface.address.into()),
-        _ => Err(Failure::new(FailureKind::Usage, "cannot tell at which address others reach this machine")
-            .hint("name it with --address")),
+        _ => Err(Failure::new(
+            FailureKind::Usage,
+            "cannot tell at which address others reach this machine",
+        )
+        .hint("name it with --address")),
     }
 }
 
@@ -95,7 +99,8 @@ pub fn doubt_about(peer: IpAddr) -> Option<String> {
         return Some(format!("{peer} is an address of this machine itself"));
     }
 
-    let shares_subnet = interfaces.iter().any(|&Interface { address, mask }| address & mask == peer & mask);
+    let shares_subnet =
+        interfaces.iter().any(|&Interface { address, mask }| address & mask == peer & mask);
     if shares_subnet {
         return None;
     }
@@ -105,8 +110,11 @@ pub fn doubt_about(peer: IpAddr) -> Option<String> {
 /// Fails if other machines could not use an address.
 pub fn check_address(address: IpAddr) -> Result<(), Failure> {
     if address.is_unspecified() || address.is_multicast() {
-        return Err(Failure::new(FailureKind::Usage, format_args!("others cannot reach this machine at {address}"))
-            .hint("give an address of its own"));
+        return Err(Failure::new(
+            FailureKind::Usage,
+            format_args!("others cannot reach this machine at {address}"),
+        )
+        .hint("give an address of its own"));
     }
     Ok(())
 }
@@ -148,7 +156,8 @@ pub fn bind(world: &World, file: &MachineFile, port: u16) -> Result<TestSocket, 
 
 /// Returns the `ports` of this machine that the metadata leader cannot reach.
 ///
-/// A port is open if its node responds to the leader. If the node is not running, a test socket must receive a packet instead.
+/// A port is open if its node responds to the leader. If the node is not running, a test socket
+/// must receive a packet instead.
 pub async fn closed_ports(
     world: &World,
     client: &Client,
@@ -164,8 +173,10 @@ pub async fn closed_ports(
     loop {
         let mut responses = Vec::new();
         for batch in candidates.chunks(JOINED_NODES_MAX) {
-            let targets =
-                batch.iter().map(|target| (target.role, SocketAddr::new(file.address, target.port))).collect();
+            let targets = batch
+                .iter()
+                .map(|target| (target.role, SocketAddr::new(file.address, target.port)))
+                .collect();
             responses.extend(client.joining().probe(targets).await?.responded);
         }
 
@@ -185,11 +196,17 @@ pub async fn closed_ports(
 /// Lists the ports that a firewall has to open, such as `UDP 7001-7003, TCP 9000`.
 pub fn ports_to_open(file: &MachineFile) -> String {
     let ports = |is_tcp| {
-        file.nodes.iter().filter(move |node| (node.name.role == Role::Gateway) == is_tcp).map(|node| node.port)
+        file.nodes
+            .iter()
+            .filter(move |node| (node.name.role == Role::Gateway) == is_tcp)
+            .map(|node| node.port)
     };
 
     let lists = [("UDP", port_list(ports(false))), ("TCP", port_list(ports(true)))];
-    let lists = lists.iter().filter(|(_, list)| !list.is_empty()).map(|(protocol, list)| format!("{protocol} {list}"));
+    let lists = lists
+        .iter()
+        .filter(|(_, list)| !list.is_empty())
+        .map(|(protocol, list)| format!("{protocol} {list}"));
     lists.collect::<Vec<_>>().join(", ")
 }
 

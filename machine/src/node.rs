@@ -32,8 +32,9 @@ const INITIALISE_RETRY: Duration = Duration::from_secs(1);
 /// `parent` is the parent's process id.
 pub fn end_with(parent: i32) -> Result<(), Failure> {
     let outcome = set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from);
-    outcome
-        .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot watch the parent process: {cause}")))?;
+    outcome.map_err(|cause| {
+        Failure::new(FailureKind::Other, format_args!("cannot watch the parent process: {cause}"))
+    })?;
 
     // Check that the parent still runs: if it exited before the call above, no signal comes.
     if getppid() == Pid::from_raw(parent) { Ok(()) } else { Err(Failure::interrupted()) }
@@ -63,10 +64,13 @@ pub async fn run(
         Ok(environment)
     };
 
-    // Give the watchdog its own scope: it also covers the opening of the disk, when the node has none yet.
+    // Give the watchdog its own scope: it also covers the opening of the disk, when the node has
+    // none yet.
     let watchdog_scope = World::production("watchdog").scope;
     let node = operate(settings, disk, initialisation, open, async || interrupt.received().await);
-    watchdog::watch(&watchdog_scope, node).await.map_err(|failure| Failure::new(FailureKind::Other, failure))?
+    watchdog::watch(&watchdog_scope, node)
+        .await
+        .map_err(|failure| Failure::new(FailureKind::Other, failure))?
 }
 
 /// A guard that kills the node when it is dropped, unless the node was stopped.
@@ -80,7 +84,8 @@ impl Drop for RunningNode {
     }
 }
 
-/// Like [`run`], in the environment that `open` returns. `signal` waits for the next request to stop.
+/// Like [`run`], in the environment that `open` returns. `signal` waits for the next request to
+/// stop.
 pub async fn operate(
     mut settings: NodeSettings,
     disk: Option<&ServiceDisk>,
@@ -116,7 +121,8 @@ pub async fn operate(
     }
 
     let Some(node) = guard.0.take() else { return outcome };
-    // A second signal ends the process at once. This is safe: all acknowledged data is on stable storage.
+    // A second signal ends the process at once. This is safe: all acknowledged data is on stable
+    // storage.
     tokio::select! {
         biased;
         stopped = timeout(STOP_TIMEOUT, scope.enter(node.stop())) => {
@@ -136,10 +142,13 @@ fn explain_start_error(error: StartError, disk: Option<&ServiceDisk>) -> Failure
     }
 
     let advice = match disk {
-        Some(disk) => format!("if it was replaced, run `dfs-cli disks replace {}`", disk.path.display()),
+        Some(disk) => {
+            format!("if it was replaced, run `dfs-cli disks replace {}`", disk.path.display())
+        }
         None => "if the node is new or its disk was replaced, start it once with --join".to_owned(),
     };
-    Failure::new(FailureKind::LocalFile, error).hint(format_args!("check that its disk is mounted; {advice}"))
+    Failure::new(FailureKind::LocalFile, error)
+        .hint(format_args!("check that its disk is mounted; {advice}"))
 }
 
 /// Maintains the disk of a node that the service runs. Never returns.
@@ -164,7 +173,8 @@ async fn initialise(node: &Node, initialisation: Option<InitialiseCluster>) -> F
                 continue;
             }
             Err(error @ InitialiseError::AlreadyInitialised) => {
-                return Failure::new(FailureKind::AlreadyExists, error).hint("start it without --init");
+                return Failure::new(FailureKind::AlreadyExists, error)
+                    .hint("start it without --init");
             }
             Err(error) => return Failure::new(FailureKind::Other, error),
         }

@@ -8,18 +8,26 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::id::Role;
 
 /// Fails if the cluster knows a node of this machine at another address.
-pub fn check(file: &MachineFile, node: &MachineNode, cluster_nodes: &ClusterNodes) -> Result<(), Failure> {
+pub fn check(
+    file: &MachineFile,
+    node: &MachineNode,
+    cluster_nodes: &ClusterNodes,
+) -> Result<(), Failure> {
     let members = cluster_nodes.metadata.iter().map(|info| (Role::Metadata, info.address));
-    let mut all_nodes = members.chain(cluster_nodes.storage.iter().map(|info| (Role::Storage, info.address)));
+    let mut all_nodes =
+        members.chain(cluster_nodes.storage.iter().map(|info| (Role::Storage, info.address)));
     let name = node.name;
     let own_address = file.address_of(node);
 
-    let conflict =
-        all_nodes.find(|(role, entry)| *role == name.role && entry.node == name.id && entry.address != own_address);
+    let conflict = all_nodes.find(|(role, entry)| {
+        *role == name.role && entry.node == name.id && entry.address != own_address
+    });
     let Some((_, entry)) = conflict else { return Ok(()) };
 
-    let message = format!("the cluster knows {name} at {}, and not at {own_address}", entry.address);
+    let message =
+        format!("the cluster knows {name} at {}, and not at {own_address}", entry.address);
     Err(Failure::new(FailureKind::Refused, message).hint(
-        "if this machine is a clone, `dfs-cli leave --force` resets it; if its address has changed, start the service",
+        "if this machine is a clone, `dfs-cli leave --force` resets it; if its address has \
+         changed, start the service",
     ))
 }

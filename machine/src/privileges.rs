@@ -1,6 +1,8 @@
 //! Switches a command that runs as root to the service user.
 //!
-//! New files then belong to that user, and that user's symbolic links cannot redirect the command to root's files. The switch affects only the calling thread and threads started later, so it must happen before any other thread starts.
+//! New files then belong to that user, and that user's symbolic links cannot redirect the command
+//! to root's files. The switch affects only the calling thread and threads started later, so it
+//! must happen before any other thread starts.
 
 use dfs_client::failure::{Failure, FailureKind};
 use rustix::fs::{Gid, Uid};
@@ -19,7 +21,10 @@ pub struct Owner {
 impl Owner {
     /// Returns the effective ids of this thread.
     pub fn of_process() -> Owner {
-        Owner { user: rustix::process::geteuid().as_raw(), group: rustix::process::getegid().as_raw() }
+        Owner {
+            user: rustix::process::geteuid().as_raw(),
+            group: rustix::process::getegid().as_raw(),
+        }
     }
 
     /// Returns the user with this name, if there is one.
@@ -31,7 +36,10 @@ impl Owner {
 
 /// Returns the name of a user, or else its number.
 pub fn user_name(user: u32) -> String {
-    nix::unistd::User::from_uid(user.into()).ok().flatten().map_or_else(|| user.to_string(), |account| account.name)
+    nix::unistd::User::from_uid(user.into())
+        .ok()
+        .flatten()
+        .map_or_else(|| user.to_string(), |account| account.name)
 }
 
 /// The two users that a command switches between: the service user and its caller.
@@ -106,5 +114,8 @@ fn act_as(Owner { user, group }: Owner) -> Result<(), Failure> {
 }
 
 fn failed(cause: rustix::io::Errno) -> Failure {
-    Failure::new(FailureKind::Other, format_args!("cannot change the user of this process: {}", io::Error::from(cause)))
+    Failure::new(
+        FailureKind::Other,
+        format_args!("cannot change the user of this process: {}", io::Error::from(cause)),
+    )
 }

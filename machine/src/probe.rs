@@ -1,6 +1,7 @@
 //! Tests a disk in a child process, for the service, `doctor` and `disks list`.
 //!
-//! A process cannot exit while one of its threads hangs on a disk. So only a child process touches the disk, and the child inherits none of the command's standard streams.
+//! A process cannot exit while one of its threads hangs on a disk. So only a child process touches
+//! the disk, and the child inherits none of the command's standard streams.
 
 use super::label::DiskLabel;
 use super::space::DiskSpace;
@@ -62,9 +63,14 @@ struct ProbeRequest {
 /// Tests a directory for at most `time`. Writes nothing to one that lacks the `expected` label.
 pub async fn test(directory: &Path, expected: Option<DiskLabel>, time: Duration) -> DiskCondition {
     let run_child = async {
-        let request = serde_json::to_string(&ProbeRequest { directory: directory.into(), expected })?;
+        let request =
+            serde_json::to_string(&ProbeRequest { directory: directory.into(), expected })?;
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("dfs-cli").args(["doctor", "--probe", &request]).stdin(Stdio::null()).kill_on_drop(true);
+        command
+            .arg0("dfs-cli")
+            .args(["doctor", "--probe", &request])
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
         io::Result::Ok(serde_json::from_slice(&command.output().await?.stdout)?)
     };
 
@@ -94,7 +100,9 @@ fn examine(directory: &Path, expected: Option<DiskLabel>) -> io::Result<DiskCond
     if let Some(expected) = expected {
         match DiskLabel::read(&Linux, directory)? {
             None => return Ok(DiskCondition::Unlabelled),
-            Some(label) if label != expected => return Ok(DiskCondition::OfOtherNode(label.name_beside(expected))),
+            Some(label) if label != expected => {
+                return Ok(DiskCondition::OfOtherNode(label.name_beside(expected)));
+            }
             Some(_) => {}
         }
     }

@@ -1,6 +1,7 @@
 //! Recovers the metadata on this machine, for `meta recover`.
 //!
-//! With a backup and the recovery key, this works on any machine. A machine without a metadata node gets a new one.
+//! With a backup and the recovery key, this works on any machine. A machine without a metadata node
+//! gets a new one.
 
 mod administrator;
 
@@ -23,7 +24,8 @@ use std::collections::BTreeSet;
 
 /// The gap between the highest metadata node id in the backup and the id of a new node.
 ///
-/// It avoids the ids of nodes that joined after the backup. The recovered cluster assigns higher ids.
+/// It avoids the ids of nodes that joined after the backup. The recovered cluster assigns higher
+/// ids.
 const NODE_ID_GAP: u64 = 500;
 
 /// A request to recover the metadata.
@@ -74,8 +76,13 @@ impl Recovery {
     }
 
     /// Recovers a machine's metadata node. With the recovery key, first renews its certificates.
-    pub async fn run(&self, world: &World, directory: &MachineDirectory) -> Result<Recovered, Failure> {
-        // A recovery on a new machine must name all metadata nodes with `--lost`. Without that option, expect an existing machine, and fail if it has no `machine.toml`.
+    pub async fn run(
+        &self,
+        world: &World,
+        directory: &MachineDirectory,
+    ) -> Result<Recovered, Failure> {
+        // A recovery on a new machine must name all metadata nodes with `--lost`. Without that
+        // option, expect an existing machine, and fail if it has no `machine.toml`.
         if self.lost.is_empty() {
             directory.read()?;
         }
@@ -86,7 +93,8 @@ impl Recovery {
         self.check_preconditions(directory)?;
 
         let cluster = existing_file.as_ref().map(|file| file.cluster);
-        let existing_node = existing_file.as_ref().and_then(|file| file.nodes_of(Role::Metadata).next().cloned());
+        let existing_node =
+            existing_file.as_ref().and_then(|file| file.nodes_of(Role::Metadata).next().cloned());
         let is_new = existing_node.is_none();
         let (mut file, node) = match (existing_file, existing_node) {
             (Some(file), Some(node)) => (file, node),
@@ -98,10 +106,13 @@ impl Recovery {
                 root.renew_machine(world, directory, &file)?;
             }
 
-            let settings = directory.settings(&file, &node, |sources| NodeSettings::load(Role::Metadata, sources))?;
-            let signer = self.root.as_ref().map(|root| AdministratorSigner { root, host: &file.name });
+            let settings = directory
+                .settings(&file, &node, |sources| NodeSettings::load(Role::Metadata, sources))?;
+            let signer =
+                self.root.as_ref().map(|root| AdministratorSigner { root, host: &file.name });
             let choose = || self.admin.choose(world, &settings, signer);
-            let admin = if self.is_dry() { None } else { directory.privileges.as_caller(choose)? };
+            let admin =
+                if self.is_dry() { None } else { directory.privileges.as_caller(choose)? };
 
             let state = self.recover(&settings, directory.program, cluster, admin.as_ref()).await?;
             if cluster.is_none() {
@@ -111,10 +122,15 @@ impl Recovery {
         };
 
         let mut report = recover.await.inspect_err(|_: &Failure| {
-            // Undo the creation of a new node. Ignore errors: the original failure matters more, and a repeated command removes any leftovers.
+            // Undo the creation of a new node. Ignore errors: the original failure matters more,
+            // and a repeated command removes any leftovers.
             if is_new {
                 let _ = std::fs::remove_dir_all(directory.data_of(&node).unwrap_or_default());
-                let _ = if cluster.is_none() { directory.forget(&file) } else { directory.remove_identity(node.name) };
+                let _ = if cluster.is_none() {
+                    directory.forget(&file)
+                } else {
+                    directory.remove_identity(node.name)
+                };
             }
         })?;
         if self.is_dry() {
@@ -127,9 +143,12 @@ impl Recovery {
             directory.write(&file)?;
         }
 
-        // The metadata is recovered now, so the remaining steps report their errors without failing the recovery.
+        // The metadata is recovered now, so the remaining steps report their errors without failing
+        // the recovery.
         let save_result = match &report.admin {
-            Some(admin) if report.state.guards_keys => directory.privileges.as_caller(|| admin.save(&file)),
+            Some(admin) if report.state.guards_keys => {
+                directory.privileges.as_caller(|| admin.save(&file))
+            }
             _ => Ok(()),
         };
         let issuer_result = self.set_issuer(world, &report, directory.program).await;
@@ -144,9 +163,8 @@ impl Recovery {
     /// Fails if the service is running, or if a backup is given without the recovery key.
     fn check_preconditions(&self, directory: &MachineDirectory) -> Result<(), Failure> {
         if !self.is_dry() && directory.service_lock().is_held()? {
-            return Err(
-                Failure::new(FailureKind::Refused, "the service is running").hint("stop it first: systemctl stop dfs")
-            );
+            return Err(Failure::new(FailureKind::Refused, "the service is running")
+                .hint("stop it first: systemctl stop dfs"));
         }
 
         if self.root.is_none() && matches!(self.source, RecoverySource::Backup(_)) {
@@ -166,8 +184,14 @@ impl Recovery {
         }
 
         if state.hosts.contains(&file.name) {
-            return Err(Failure::new(FailureKind::AlreadyExists, format_args!("the cluster has a host {}", file.name))
-                .hint("choose another name; to be that host again, copy its machine.toml from one of its data disks"));
+            return Err(Failure::new(
+                FailureKind::AlreadyExists,
+                format_args!("the cluster has a host {}", file.name),
+            )
+            .hint(
+                "choose another name; to be that host again, copy its machine.toml from one of \
+                 its data disks",
+            ));
         }
         Ok(())
     }
@@ -183,12 +207,16 @@ impl Recovery {
     ) -> Result<(MachineFile, MachineNode), Failure> {
         let RecoverySource::Backup(backup) = &self.source else {
             return Err(Failure::new(FailureKind::Usage, "this machine has no metadata node")
-                .hint("run this on one that has, or restore a backup here with --from and --recovery-key"));
+                .hint(
+                    "run this on one that has, or restore a backup here with --from and \
+                     --recovery-key",
+                ));
         };
 
         let last_member = dfs_nodes::last_member(backup.clone(), directory.program.build.levels);
         let highest_id = last_member.map_err(|cause| {
-            Failure::new(FailureKind::Other, format!("cannot use the backup: {cause}")).hint("use another backup")
+            Failure::new(FailureKind::Other, format!("cannot use the backup: {cause}"))
+                .hint("use another backup")
         })?;
         let name = NodeName::metadata(NodeId(highest_id + NODE_ID_GAP));
 
@@ -196,10 +224,15 @@ impl Recovery {
             Some(file) => self.host.check_same(&file).map(|()| file)?,
             None => {
                 let file = self.host.describe(world, ClusterId(0), Vec::new(), None).await?;
-                // Append the node id to the default name: a reinstalled machine has the same name as a host in the backup.
+                // Append the node id to the default name: a reinstalled machine has the same name
+                // as a host in the backup.
                 MachineFile {
                     id: name.id.0,
-                    name: self.host.name.clone().unwrap_or(format!("{:.40}-{}", file.name, name.id)),
+                    name: self
+                        .host
+                        .name
+                        .clone()
+                        .unwrap_or(format!("{:.40}-{}", file.name, name.id)),
                     ..file
                 }
             }
@@ -208,10 +241,12 @@ impl Recovery {
         let node = MachineNode::new(name, file.port, None, None);
         network::bind(world, &file, node.port)?;
 
-        // Delete the data that an interrupted recovery has left. That is safe: the cluster has never seen it.
+        // Delete the data that an interrupted recovery has left. That is safe: the cluster has
+        // never seen it.
         let data = directory.data_of(&node).unwrap_or_default();
         if data.exists() {
-            std::fs::remove_dir_all(&data).map_err(|cause| Failure::local_file("remove", &data, &cause))?;
+            std::fs::remove_dir_all(&data)
+                .map_err(|cause| Failure::local_file("remove", &data, &cause))?;
         }
         NewDirectory::of_service(&data, directory)?.create()?;
 
@@ -232,8 +267,15 @@ impl Recovery {
         let scope = environment.world.scope.clone();
         let admin = admin.map(|admin| admin.record.clone());
 
-        let outcome =
-            dfs_nodes::recover(settings, environment, self.source.clone(), self.lost.clone(), cluster, admin).await;
+        let outcome = dfs_nodes::recover(
+            settings,
+            environment,
+            self.source.clone(),
+            self.lost.clone(),
+            cluster,
+            admin,
+        )
+        .await;
         scope.kill();
 
         match outcome {
@@ -246,12 +288,17 @@ impl Recovery {
     /// Briefly runs the recovered node to give it a new certificate issuer.
     ///
     /// Does nothing without the recovery key and an administrator.
-    async fn set_issuer(&self, world: &World, report: &Recovered, program: Program) -> Result<(), Failure> {
+    async fn set_issuer(
+        &self,
+        world: &World,
+        report: &Recovered,
+        program: Program,
+    ) -> Result<(), Failure> {
         let Some(root) = &self.root else { return Ok(()) };
         let Some(admin) = &report.admin else { return Ok(()) };
-        let key = admin
-            .key
-            .ok_or_else(|| Failure::new(FailureKind::Usage, "the key of the administrator is of another kind"))?;
+        let key = admin.key.ok_or_else(|| {
+            Failure::new(FailureKind::Usage, "the key of the administrator is of another kind")
+        })?;
 
         with_node(report.settings.clone(), program.build, async |node| {
             let admin = root.admin(world, &admin.record.name, key, vec![node.address().into()])?;
@@ -266,12 +313,19 @@ fn explain(error: RecoveryError) -> Failure {
     let failure = Failure::new(FailureKind::Other, &error);
     let hint = match error {
         RecoveryError::Nothing => "give a backup with --from; storage nodes keep some in `backups`",
-        RecoveryError::NotEmpty => "run the command without --from to use it, or move it away to restore the backup",
-        RecoveryError::Incomplete => "use another metadata node, or move the data directory away and restore a backup",
-        RecoveryError::OtherRuns(_) => {
-            "if most metadata nodes have kept their disks, start them all instead; otherwise stop this one first"
+        RecoveryError::NotEmpty => {
+            "run the command without --from to use it, or move it away to restore the backup"
         }
-        RecoveryError::Silent(_) => "if their disks are lost for good, name them with --lost; otherwise start them",
+        RecoveryError::Incomplete => {
+            "use another metadata node, or move the data directory away and restore a backup"
+        }
+        RecoveryError::OtherRuns(_) => {
+            "if most metadata nodes have kept their disks, start them all instead; otherwise stop \
+             this one first"
+        }
+        RecoveryError::Silent(_) => {
+            "if their disks are lost for good, name them with --lost; otherwise start them"
+        }
         RecoveryError::Backup | RecoveryError::OtherCluster => "use another backup",
         RecoveryError::BackupFormat(_)
         | RecoveryError::RestoreInterrupted

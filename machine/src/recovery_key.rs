@@ -20,7 +20,8 @@ use dfs_transport::world::World;
 use std::path::Path;
 
 const HEADING: &str = "\
-# The recovery key of a dfs cluster. Whoever has it controls the cluster, and without it lost metadata cannot be recovered fully.
+# The recovery key of a dfs cluster. Whoever has it controls the cluster, and without it lost \
+                       metadata cannot be recovered fully.
 # Keep it secret, and off the machines of the cluster.
 ";
 
@@ -41,12 +42,16 @@ impl RecoveryKey {
 
     /// Reads the file that [`RecoveryKey::write`] has written.
     pub fn read(path: &Path) -> Result<RecoveryKey, Failure> {
-        let text = IdentityPart::Key.read(path).map_err(|error| Failure::new(FailureKind::LocalFile, error))?;
+        let text = IdentityPart::Key
+            .read(path)
+            .map_err(|error| Failure::new(FailureKind::LocalFile, error))?;
 
         // Skip the heading before the first PEM block.
-        let root = Authority::from_recovery_pem(text.find("-----").map_or("", |start| &text[start..]));
-        root.map(RecoveryKey)
-            .map_err(|error| Failure::new(FailureKind::Usage, format_args!("{}: {error}", path.display())))
+        let root =
+            Authority::from_recovery_pem(text.find("-----").map_or("", |start| &text[start..]));
+        root.map(RecoveryKey).map_err(|error| {
+            Failure::new(FailureKind::Usage, format_args!("{}: {error}", path.display()))
+        })
     }
 
     /// Writes the key durably, with mode 0600.
@@ -70,20 +75,38 @@ impl RecoveryKey {
     }
 
     /// Signs a certificate for `key` with the root key itself.
-    pub fn certify(&self, world: &World, holder: &KeyHolder, key: OwnKey) -> Result<CertificateChain, Failure> {
+    pub fn certify(
+        &self,
+        world: &World,
+        holder: &KeyHolder,
+        key: OwnKey,
+    ) -> Result<CertificateChain, Failure> {
         self.0
             .certify(holder, key.public(), world.wall_clock.now())
             .map_err(|error| Failure::new(FailureKind::Usage, error))
     }
 
     /// Creates a client with the rights of an administrator.
-    pub fn admin(&self, world: &World, name: &str, key: OwnKey, seeds: Vec<HostAddress>) -> Result<Client, Failure> {
-        Ok(Client::new(world, self.admin_identity(world, name, key)?, seeds, ClientSettings::default())?)
+    pub fn admin(
+        &self,
+        world: &World,
+        name: &str,
+        key: OwnKey,
+        seeds: Vec<HostAddress>,
+    ) -> Result<Client, Failure> {
+        Ok(Client::new(
+            world,
+            self.admin_identity(world, name, key)?,
+            seeds,
+            ClientSettings::default(),
+        )?)
     }
 
-    /// Creates an administrator of the running cluster at `seeds`, and writes its client file `path`.
+    /// Creates an administrator of the running cluster at `seeds`, and writes its client file
+    /// `path`.
     ///
-    /// `machine` is this machine's directory, which need not exist. An existing client file is replaced only if it belongs to the same administrator and has expired.
+    /// `machine` is this machine's directory, which need not exist. An existing client file is
+    /// replaced only if it belongs to the same administrator and has expired.
     pub async fn create_admin(
         &self,
         world: &World,
@@ -113,7 +136,8 @@ impl RecoveryKey {
         });
 
         if let Some(cluster) = leadership.as_ref().ok().and_then(|leadership| leadership.cluster) {
-            // Renew the certificate, so that the cluster records the new key. A renewal works even while a recovered cluster holds back other requests. If it fails, `close` retries it.
+            // Renew the certificate, so that the cluster records the new key. A renewal works even
+            // while a recovered cluster holds back other requests. If it fails, `close` retries it.
             drop(client.joining().renew().await);
             crate::client_file::record_host(&client, machine, cluster.id, notes).await;
         }
@@ -125,15 +149,26 @@ impl RecoveryKey {
     }
 
     /// Signs the certificate of an administrator.
-    pub fn admin_identity(&self, world: &World, name: &str, key: OwnKey) -> Result<Identity, Failure> {
+    pub fn admin_identity(
+        &self,
+        world: &World,
+        name: &str,
+        key: OwnKey,
+    ) -> Result<Identity, Failure> {
         let holder = KeyHolder { role: Role::Admin, name: name.to_owned(), host: None };
-        Ok(Identity::from_parts(&self.root(), self.certify(world, &holder, key)?, key).map_err(ClientError::from)?)
+        Ok(Identity::from_parts(&self.root(), self.certify(world, &holder, key)?, key)
+            .map_err(ClientError::from)?)
     }
 
     /// Fails unless this key has signed the certificate of a cluster's issuer, given in DER.
     pub(crate) fn check_issuer(&self, certificate: Option<&[u8]>) -> Result<(), Failure> {
-        let is_own = certificate.is_some_and(|der| self.0.has_issued(&certificates_pem(&[der.to_vec()])));
-        if is_own { Ok(()) } else { Err(wrong_cluster().hint("use the one that `dfs-cli init` wrote")) }
+        let is_own =
+            certificate.is_some_and(|der| self.0.has_issued(&certificates_pem(&[der.to_vec()])));
+        if is_own {
+            Ok(())
+        } else {
+            Err(wrong_cluster().hint("use the one that `dfs-cli init` wrote"))
+        }
     }
 
     /// Writes new certificates for a host and all its nodes.
@@ -146,24 +181,33 @@ impl RecoveryKey {
         file: &MachineFile,
     ) -> Result<(), Failure> {
         // Refuse to overwrite the certificates of another cluster.
-        let stems =
-            ["ca", HOST].map(str::to_owned).into_iter().chain(file.nodes.iter().map(|node| node.name.to_string()));
-        let read_certificate =
-            |stem| describe(&std::fs::read_to_string(directory.path(format!("{stem}.pem"))).ok()?).ok();
-        if stems.filter_map(read_certificate).any(|certificate| certificate.domain != self.0.domain()) {
+        let stems = ["ca", HOST]
+            .map(str::to_owned)
+            .into_iter()
+            .chain(file.nodes.iter().map(|node| node.name.to_string()));
+        let read_certificate = |stem| {
+            describe(&std::fs::read_to_string(directory.path(format!("{stem}.pem"))).ok()?).ok()
+        };
+        if stems
+            .filter_map(read_certificate)
+            .any(|certificate| certificate.domain != self.0.domain())
+        {
             return Err(wrong_cluster().hint(format_args!(
-                "use the one that `dfs-cli init` wrote; if an earlier run had a wrong key, move the .pem files out of {}",
+                "use the one that `dfs-cli init` wrote; if an earlier run had a wrong key, move \
+                 the .pem files out of {}",
                 directory.root().display()
             )));
         }
 
         directory.write_certificate("ca", &[self.root()])?;
-        let nodes = file.nodes.iter().map(|node| (node.name.to_string(), node.name.role, node.name.id.0));
+        let nodes =
+            file.nodes.iter().map(|node| (node.name.to_string(), node.name.role, node.name.id.0));
         for (stem, role, number) in nodes.chain([(HOST.to_owned(), Role::Host, file.id)]) {
             let key = directory.key(&stem)?.unwrap_or_else(|| OwnKey::generate(world));
             directory.write_key(&stem, key)?;
 
-            let holder = KeyHolder { role, name: number.to_string(), host: Some(file.name.clone()) };
+            let holder =
+                KeyHolder { role, name: number.to_string(), host: Some(file.name.clone()) };
             directory.write_certificate(&stem, &self.certify(world, &holder, key)?)?;
         }
         Ok(())

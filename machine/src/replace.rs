@@ -44,7 +44,8 @@ impl Replacement {
         earlier_file: &MachineFile,
         client: &Client,
     ) -> Result<(NodeName, PathBuf), Failure> {
-        // The first check runs without the lock, so that a hanging disk does not block other commands.
+        // The first check runs without the lock, so that a hanging disk does not block other
+        // commands.
         let old_node = self.old.find(directory, earlier_file)?;
         self.check_disk(directory, earlier_file, old_node)?;
 
@@ -65,7 +66,8 @@ impl Replacement {
             let (lock, nodes) = wait_for_state(directory, client, name).await?;
             _node_lock = lock;
 
-            let is_unregistered = name.role == Role::Storage && storage_info(&nodes, name).is_none();
+            let is_unregistered =
+                name.role == Role::Storage && storage_info(&nodes, name).is_none();
             if is_unregistered && !self.keep_data {
                 check_unused(world, directory, old_node).await?;
             }
@@ -73,8 +75,13 @@ impl Replacement {
         }
 
         disk.prepare(file.label_of(old_node))?;
-        let data = if old_path == disk.path() { old_node.data.clone() } else { Some(disk.path().to_owned()) };
-        file.nodes[index] = MachineNode { data, replacements: old_node.replacements + 1, ..old_node.clone() };
+        let data = if old_path == disk.path() {
+            old_node.data.clone()
+        } else {
+            Some(disk.path().to_owned())
+        };
+        file.nodes[index] =
+            MachineNode { data, replacements: old_node.replacements + 1, ..old_node.clone() };
         directory.write(&file)?;
 
         for warning in warnings {
@@ -93,14 +100,17 @@ impl Replacement {
         let old_path = directory.data_of(node).unwrap_or_default();
         let disk = match (&self.new, &self.old) {
             (Some(path), _) => NewDirectory::named(path, directory),
-            (None, DiskChoice::Directory(path)) => NewDirectory::named(&path.without_host(&file.name), directory),
+            (None, DiskChoice::Directory(path)) => {
+                NewDirectory::named(&path.without_host(&file.name), directory)
+            }
             (None, DiskChoice::Node(_)) => NewDirectory::of_service(&old_path, directory),
         }?;
         self.check_content(&*directory.system, &disk, file, file.label_of(node))?;
 
         let is_storage = node.name.role == Role::Storage;
         let other_nodes = file.nodes_of(Role::Storage).filter(|other| other.name != node.name);
-        let other_paths: Vec<_> = other_nodes.filter_map(|other| directory.data_of(other)).collect();
+        let other_paths: Vec<_> =
+            other_nodes.filter_map(|other| directory.data_of(other)).collect();
         disk.check_apart(&[], &other_paths, self.same_disk || !is_storage)?;
 
         let mut warnings = Vec::new();
@@ -125,19 +135,29 @@ impl Replacement {
 
         match DiskLabel::read(system, disk.path()).ok().flatten() {
             // The disks of two of this machine's nodes were mixed up.
-            Some(label) if label != own_label && file.nodes.iter().any(|node| file.label_of(node) == label) => Err(
-                Failure::new(FailureKind::AlreadyExists, format_args!("{path_text} has the disk of {}", label.node))
-                    .hint(MOUNT_ADVICE),
-            ),
-            Some(label) if self.keep_data && label == own_label && own_label.node.role == Role::Storage => Ok(()),
-            _ if self.keep_data => {
-                Err(Failure::new(FailureKind::Usage, format_args!("{path_text} has no chunks of {}", own_label.node))
-                    .hint("mount its disk, or leave out --keep-data"))
+            Some(label)
+                if label != own_label
+                    && file.nodes.iter().any(|node| file.label_of(node) == label) =>
+            {
+                Err(Failure::new(
+                    FailureKind::AlreadyExists,
+                    format_args!("{path_text} has the disk of {}", label.node),
+                )
+                .hint(MOUNT_ADVICE))
             }
+            Some(label)
+                if self.keep_data && label == own_label && own_label.node.role == Role::Storage =>
+            {
+                Ok(())
+            }
+            _ if self.keep_data => Err(Failure::new(
+                FailureKind::Usage,
+                format_args!("{path_text} has no chunks of {}", own_label.node),
+            )
+            .hint("mount its disk, or leave out --keep-data")),
             _ => disk.check_empty().map_err(|failure| match (failure.kind, &self.new) {
-                (FailureKind::AlreadyExists, None) => {
-                    failure.hint("mount the new disk there, or move the data aside; nothing was deleted")
-                }
+                (FailureKind::AlreadyExists, None) => failure
+                    .hint("mount the new disk there, or move the data aside; nothing was deleted"),
                 _ => failure,
             }),
         }
@@ -150,7 +170,8 @@ fn storage_info(nodes: &ClusterNodes, node: NodeName) -> Option<&StorageNodeInfo
 
 /// Waits until a starting storage node has reported to the cluster, or has exited.
 ///
-/// Such a node looks unused, but is about to receive data. Returns the node's lock if it is not running, and the cluster's nodes.
+/// Such a node looks unused, but is about to receive data. Returns the node's lock if it is not
+/// running, and the cluster's nodes.
 async fn wait_for_state(
     directory: &MachineDirectory,
     client: &Client,
@@ -161,9 +182,13 @@ async fn wait_for_state(
         let lock = directory.node_lock(node).try_acquire().await?;
         let nodes = client.admin().nodes().await?;
 
-        let has_known_state =
-            |info: &StorageNodeInfo| info.load.is_some() || matches!(info.health, Health::Suspect | Health::Dead);
-        if lock.is_some() || node.role != Role::Storage || storage_info(&nodes, node).is_some_and(has_known_state) {
+        let has_known_state = |info: &StorageNodeInfo| {
+            info.load.is_some() || matches!(info.health, Health::Suspect | Health::Dead)
+        };
+        if lock.is_some()
+            || node.role != Role::Storage
+            || storage_info(&nodes, node).is_some_and(has_known_state)
+        {
             return Ok((lock, nodes));
         }
         sleep(RETRY).await;
@@ -177,7 +202,10 @@ async fn wait_for_state(
 /// The replicas on that disk no longer count once the node starts with the new one.
 async fn check_lost(client: &Client, nodes: &ClusterNodes, node: NodeName) -> Result<(), Failure> {
     if node.role == Role::Metadata {
-        let is_working = nodes.metadata.iter().any(|member| member.address.node == node.id && member.replicates());
+        let is_working = nodes
+            .metadata
+            .iter()
+            .any(|member| member.address.node == node.id && member.replicates());
         let failure = Failure::new(FailureKind::Refused, format_args!("{node} still works"))
             .hint("stop the service, and run this again ten seconds later");
         return if is_working { Err(failure) } else { Ok(()) };
@@ -190,8 +218,13 @@ async fn check_lost(client: &Client, nodes: &ClusterNodes, node: NodeName) -> Re
         && info.silent_ms < Some(WORKING_SILENCE_MS)
         && info.load.is_some_and(|load| !load.refuses_chunks);
     if is_working {
-        return Err(Failure::new(FailureKind::Refused, format_args!("the disk of {node} still works"))
-            .hint("use `dfs-cli disks add` and `dfs-cli disks remove`, which keep all copies; or --force"));
+        return Err(Failure::new(
+            FailureKind::Refused,
+            format_args!("the disk of {node} still works"),
+        )
+        .hint(
+            "use `dfs-cli disks add` and `dfs-cli disks remove`, which keep all copies; or --force",
+        ));
     }
 
     match client.admin().count_copies(Some(node.id), drop).await?.unavailable {
@@ -200,6 +233,9 @@ async fn check_lost(client: &Client, nodes: &ClusterNodes, node: NodeName) -> Re
             FailureKind::Refused,
             format_args!("no other live node has {chunks} of the chunks of {node}"),
         )
-        .hint("start the nodes that are down, or mount its old disk again; --force gives these chunks up")),
+        .hint(
+            "start the nodes that are down, or mount its old disk again; --force gives these \
+             chunks up",
+        )),
     }
 }

@@ -1,6 +1,7 @@
 //! Takes storage nodes of this machine out of the cluster, for `disks remove` and `leave`.
 //!
-//! The cluster can remove only a node that has registered. An unregistered node could still register later and receive data, so the command holds that node's lock to keep it from starting.
+//! The cluster can remove only a node that has registered. An unregistered node could still
+//! register later and receive data, so the command holds that node's lock to keep it from starting.
 
 use crate::directory::MachineDirectory;
 use crate::file::MachineNode;
@@ -68,12 +69,16 @@ pub async fn retire(
     let storage_nodes = client.admin().nodes().await?.storage;
     let mut registered_nodes = Vec::new();
     let mut locks = Vec::new();
-    let mut removals: BTreeMap<_, _> = nodes.iter().map(|node| (node.name, Removal::Earlier)).collect();
+    let mut removals: BTreeMap<_, _> =
+        nodes.iter().map(|node| (node.name, Removal::Earlier)).collect();
 
     for node in nodes {
         let is_listed = storage_nodes.iter().any(|info| info.address.node == node.name.id);
-        let registration =
-            if is_listed { Registration::Registered } else { drain_or_lock(directory, client, node.name).await? };
+        let registration = if is_listed {
+            Registration::Registered
+        } else {
+            drain_or_lock(directory, client, node.name).await?
+        };
         match registration {
             Registration::Registered => registered_nodes.push(node.name),
             Registration::Removed => {}
@@ -106,15 +111,21 @@ pub async fn retire(
 /// Starts draining a node if it has registered, or locks it if it is not running.
 ///
 /// Waits while the node runs without having registered.
-async fn drain_or_lock(directory: &MachineDirectory, client: &Client, node: NodeName) -> Result<Registration, Failure> {
+async fn drain_or_lock(
+    directory: &MachineDirectory,
+    client: &Client,
+    node: NodeName,
+) -> Result<Registration, Failure> {
     let deadline = Instant::now() + REGISTER_TIMEOUT;
     while Instant::now() < deadline {
-        // Take the lock before asking, so that the node cannot register right after the cluster reports it as unknown.
+        // Take the lock before asking, so that the node cannot register right after the cluster
+        // reports it as unknown.
         let lock = directory.node_lock(node).try_acquire().await?;
         match client.admin().set_node_mode(node.id, NodeMode::Draining).await {
             Ok(()) => return Ok(Registration::Registered),
             Err(ClientError::Refused(Refusal::NodeRemoved)) => return Ok(Registration::Removed),
-            // `NotPermitted` follows a recovery from an older backup: the cluster does not know that the node belongs to this host.
+            // `NotPermitted` follows a recovery from an older backup: the cluster does not know
+            // that the node belongs to this host.
             Err(ClientError::Refused(Refusal::UnknownNode | Refusal::NotPermitted)) => match lock {
                 Some(lock) => return Ok(Registration::Prevented(lock)),
                 None => sleep(RETRY).await,
@@ -132,16 +143,24 @@ pub fn registration_timeout(node: NodeName) -> Failure {
         FailureKind::Unavailable,
         format_args!("{node} has not registered, but it runs or another command removes it"),
     )
-    .hint("see `dfs-cli doctor`; if the node hangs, restart the service without its disk, and run this again")
+    .hint(
+        "see `dfs-cli doctor`; if the node hangs, restart the service without its disk, and run \
+         this again",
+    )
 }
 
 /// Fails if a node that the cluster does not know has already used its disk.
 ///
 /// That happens after a recovery from an older backup. An unreadable disk counts as used.
-pub async fn check_unused(world: &World, directory: &MachineDirectory, node: &MachineNode) -> Result<(), Failure> {
+pub async fn check_unused(
+    world: &World,
+    directory: &MachineDirectory,
+    node: &MachineNode,
+) -> Result<(), Failure> {
     let data = directory.data_of(node).unwrap_or_default();
     let system = directory.system.clone();
-    let is_settled = timeout(DISK_TIMEOUT, blocking(world, move || label::is_settled(&*system, &data))).await;
+    let is_settled =
+        timeout(DISK_TIMEOUT, blocking(world, move || label::is_settled(&*system, &data))).await;
     if matches!(is_settled, Ok(Ok(Ok(false)))) {
         return Ok(());
     }
@@ -150,5 +169,8 @@ pub async fn check_unused(world: &World, directory: &MachineDirectory, node: &Ma
         FailureKind::Refused,
         format_args!("the cluster does not know {}, but its disk may have chunks", node.name),
     )
-    .hint("start the service, and run this again when the node is alive; to give the chunks up, unmount the disk"))
+    .hint(
+        "start the service, and run this again when the node is alive; to give the chunks up, \
+         unmount the disk",
+    ))
 }

@@ -1,7 +1,8 @@
 //! A machine's service, which runs each node and mirror as a child process and restarts it.
 //!
-//! A thread that hangs on a disk cannot be killed, so the service never touches a data directory. It reads `machine.toml` regularly,
-//! and follows the changes of `disks`, `join` and `leave`. `serve/tree.rs` lists its actors.
+//! A thread that hangs on a disk cannot be killed, so the service never touches a data directory.
+//! It reads `machine.toml` regularly, and follows the changes of `disks`, `join` and `leave`.
+//! `serve/tree.rs` lists its actors.
 
 mod child;
 mod link;
@@ -41,7 +42,8 @@ struct ServiceState {
     children: Children,
     /// The connection to the cluster.
     ///
-    /// Its actor holds the lock while the tree runs. Afterwards, `serve` uses the link to announce the shutdown.
+    /// Its actor holds the lock while the tree runs. Afterwards, `serve` uses the link to announce
+    /// the shutdown.
     link: Mutex<Option<ClusterLink>>,
     actors: Arc<TreeStatus>,
     /// Ends the service with this outcome.
@@ -55,11 +57,14 @@ pub fn prepare(directory: &MachineDirectory) -> Result<MachineFile, Failure> {
     directory.privileges.renounce()?;
     let file = directory.read()?;
 
-    // Skip the nodes of a local cluster: each has its own settings file, and an error in it stops only that node.
+    // Skip the nodes of a local cluster: each has its own settings file, and an error in it stops
+    // only that node.
     for node in file.nodes.iter().filter(|node| node.home.is_none()) {
         match node.name.role {
             Role::Gateway => directory.settings(&file, node, GatewaySettings::load).map(drop)?,
-            role => directory.settings(&file, node, |sources| NodeSettings::load(role, sources)).map(drop)?,
+            role => directory
+                .settings(&file, node, |sources| NodeSettings::load(role, sources))
+                .map(drop)?,
         }
     }
     Ok(file)
@@ -67,8 +72,9 @@ pub fn prepare(directory: &MachineDirectory) -> Result<MachineFile, Failure> {
 
 /// Runs the machine's nodes and mirrors.
 ///
-/// Returns when the machine leaves its cluster, a stop is requested, or all nodes of a local cluster have stopped.
-/// `signal` waits for the next request to stop. `actors` shows the state of the supervision tree.
+/// Returns when the machine leaves its cluster, a stop is requested, or all nodes of a local
+/// cluster have stopped. `signal` waits for the next request to stop. `actors` shows the state of
+/// the supervision tree.
 pub async fn serve(
     world: &World,
     directory: &MachineDirectory,
@@ -77,8 +83,9 @@ pub async fn serve(
     mut signal: impl AsyncFnMut(),
 ) -> Result<(), Failure> {
     let lock = directory.service_lock().try_acquire().await?;
-    let _lock =
-        lock.ok_or_else(|| Failure::new(FailureKind::AlreadyExists, "the service of this machine is running already"))?;
+    let _lock = lock.ok_or_else(|| {
+        Failure::new(FailureKind::AlreadyExists, "the service of this machine is running already")
+    })?;
 
     // Fail at once if the host's key is unusable.
     if link::is_needed(&file) {
@@ -100,7 +107,8 @@ pub async fn serve(
     });
 
     let mut notifier = Notifier::from_environment();
-    let supervisor = Supervisor::start_dynamic(&world.scope, tree::of(&service), actors, &process_actors).await;
+    let supervisor =
+        Supervisor::start_dynamic(&world.scope, tree::of(&service), actors, &process_actors).await;
     let supervisor = supervisor.map_err(|reason| Failure::new(FailureKind::Other, reason))?;
     // If the mirrors cannot be listed, the nodes still start, and `follow_file` reports it.
     service.children.follow(&file.nodes, &directory.mirrors().unwrap_or_default());
@@ -114,7 +122,8 @@ pub async fn serve(
     };
     supervisor.stop().await;
 
-    // There is no outcome if a signal stopped the service. Announce that shutdown, so that repair waits for the machine.
+    // There is no outcome if a signal stopped the service. Announce that shutdown, so that repair
+    // waits for the machine.
     if outcome.is_none() {
         tracing::info!("shutting down");
         if let Some(link) = &*service.link.lock().await {
@@ -126,7 +135,8 @@ pub async fn serve(
     tokio::select! {
         biased;
         () = service.stop_children(&mut notifier) => {}
-        // Stop waiting at a second signal. The children die with this process, which is safe: all acknowledged data is on stable storage.
+        // Stop waiting at a second signal. The children die with this process, which is safe: all
+        // acknowledged data is on stable storage.
         () = signal() => {}
     }
     outcome.unwrap_or(Ok(()))
@@ -147,10 +157,14 @@ impl ServiceState {
                         have_nodes_changed
                     });
                 }
-                // The machine has joined again as another host. Fail, so that systemd restarts the service.
+                // The machine has joined again as another host. Fail, so that systemd restarts the
+                // service.
                 Ok(Some(_)) => {
-                    break Err(Failure::new(FailureKind::Other, "this machine has left its cluster and joined again")
-                        .hint("start the service again"));
+                    break Err(Failure::new(
+                        FailureKind::Other,
+                        "this machine has left its cluster and joined again",
+                    )
+                    .hint("start the service again"));
                 }
                 Ok(None) => {
                     tracing::info!("this machine has left its cluster");
@@ -168,13 +182,15 @@ impl ServiceState {
             }
         };
 
-        // Retire the children before the next await. Otherwise one could consume a local node's start request, which the next service should handle.
+        // Retire the children before the next await. Otherwise one could consume a local node's
+        // start request, which the next service should handle.
         self.children.follow(&[], &[]);
         let _ = self.exit.try_send(outcome);
         std::future::pending().await
     }
 
-    /// Reads `machine.toml` and the list of mirrors. Returns `None` if the machine has left its cluster.
+    /// Reads `machine.toml` and the list of mirrors. Returns `None` if the machine has left its
+    /// cluster.
     fn read_directory(&self) -> Result<Option<(MachineFile, Vec<InodeId>)>, Failure> {
         let Some(file) = self.directory.find()? else { return Ok(None) };
         Ok(Some((file, self.directory.mirrors()?)))
@@ -193,9 +209,14 @@ impl ServiceState {
     fn status(&self) -> String {
         let processes = self.children.status();
         let restarted_actors = self.actors.actors().into_iter().filter(|actor| actor.restarts > 0);
-        let restarts: Vec<_> = restarted_actors.map(|actor| format!("{} ({})", actor.name, actor.restarts)).collect();
+        let restarts: Vec<_> =
+            restarted_actors.map(|actor| format!("{} ({})", actor.name, actor.restarts)).collect();
 
-        if restarts.is_empty() { processes } else { format!("{processes}; restarts: {}", restarts.join(", ")) }
+        if restarts.is_empty() {
+            processes
+        } else {
+            format!("{processes}; restarts: {}", restarts.join(", "))
+        }
     }
 
     /// Stops all child processes at the same time, and waits for them.
@@ -210,19 +231,23 @@ impl ServiceState {
 
 /// Waits for the service to stop `nodes`, which were removed from `machine.toml`.
 ///
-/// Their ports and disks are free afterwards. Returns as soon as `are_stopped` is true or the service is not running. A timeout only prints a warning.
+/// Their ports and disks are free afterwards. Returns as soon as `are_stopped` is true or the
+/// service is not running. A timeout only prints a warning.
 pub(crate) async fn wait_for_stop(
     directory: &MachineDirectory,
     nodes: &[MachineNode],
     are_stopped: impl Fn() -> bool,
 ) -> Result<(), Failure> {
-    let stop_time = nodes.iter().map(|node| child::stop_time(node.name.role)).max().unwrap_or_default();
+    let stop_time =
+        nodes.iter().map(|node| child::stop_time(node.name.role)).max().unwrap_or_default();
     let deadline = Instant::now() + stop_time + child::KILL_TIMEOUT + 4 * TICK;
 
     while directory.service_lock().is_held()? && !are_stopped() {
         if Instant::now() >= deadline {
             let nodes = names(&nodes.iter().map(|node| node.name).collect::<Vec<_>>());
-            directory.note(format_args!("warning: the service has not stopped {nodes} yet; see its log"));
+            directory.note(format_args!(
+                "warning: the service has not stopped {nodes} yet; see its log"
+            ));
             break;
         }
         sleep(TICK / 5).await;

@@ -5,7 +5,8 @@ use dfs_core::unit::ByteCount;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// By default, the setting `reserve_bytes` is this size or this share of the file system, whichever is more.
+/// By default, the setting `reserve_bytes` is this size or this share of the file system, whichever
+/// is more.
 const RESERVE_GIB_MIN: u64 = 1;
 const RESERVE_PERCENT: u64 = 5;
 
@@ -25,18 +26,24 @@ impl DiskSpace {
     pub fn check(self, path: &Path, reserve: Option<ByteCount>) -> Result<Option<String>, Failure> {
         let DiskSpace { size, free } = self;
         let path_text = path.display();
-        let reserve = reserve.unwrap_or(ByteCount((RESERVE_GIB_MIN << 30).max(size.0 / 100 * RESERVE_PERCENT)));
+        let reserve = reserve
+            .unwrap_or(ByteCount((RESERVE_GIB_MIN << 30).max(size.0 / 100 * RESERVE_PERCENT)));
 
         if size <= reserve {
-            let message =
-                format!("the disk of {path_text} is too small: it has {size}, and a node keeps {reserve} free");
+            let message = format!(
+                "the disk of {path_text} is too small: it has {size}, and a node keeps {reserve} \
+                 free"
+            );
             return Err(Failure::new(FailureKind::Refused, message).hint(
-                "check that the disk is mounted; or lower reserve_bytes in machine.toml, on a new machine with --reserve-bytes",
+                "check that the disk is mounted; or lower reserve_bytes in machine.toml, on a new \
+                 machine with --reserve-bytes",
             ));
         }
 
         if free <= reserve {
-            return Ok(Some(format!("{path_text} takes no chunks: {free} are free, and a node keeps {reserve} free")));
+            return Ok(Some(format!(
+                "{path_text} takes no chunks: {free} are free, and a node keeps {reserve} free"
+            )));
         }
         Ok(None)
     }
@@ -48,14 +55,20 @@ mod tests {
 
     #[test]
     fn the_default_reserve_is_that_of_the_nodes() {
-        let setting = dfs_nodes::settings::SETTINGS.iter().find(|setting| setting.key == "reserve_bytes").unwrap();
-        assert!(setting.default.starts_with(&format!("{RESERVE_GIB_MIN}GiB or {RESERVE_PERCENT} % ")));
+        let setting = dfs_nodes::settings::SETTINGS
+            .iter()
+            .find(|setting| setting.key == "reserve_bytes")
+            .unwrap();
+        assert!(
+            setting.default.starts_with(&format!("{RESERVE_GIB_MIN}GiB or {RESERVE_PERCENT} % "))
+        );
     }
 
     #[test]
     fn a_small_disk_is_refused_and_a_full_one_gets_a_warning() {
         let warns = |size_mib: u64, free_mib: u64, reserve| {
-            let space = DiskSpace { size: ByteCount(size_mib << 20), free: ByteCount(free_mib << 20) };
+            let space =
+                DiskSpace { size: ByteCount(size_mib << 20), free: ByteCount(free_mib << 20) };
             space.check(Path::new("a"), reserve).ok().map(|warning| warning.is_some())
         };
 

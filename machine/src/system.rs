@@ -1,8 +1,11 @@
 //! The interface to the operating system: small files, locks, directories and child processes.
 //!
-//! It covers what the commands and the service need beyond the [`World`](dfs_transport::world::World). [`Linux`] is the real implementation, and the simulator has its own.
+//! It covers what the commands and the service need beyond the
+//! [`World`](dfs_transport::world::World). [`Linux`] is the real implementation, and the simulator
+//! has its own.
 //!
-//! Deliberately absent: decisions, and the data of nodes, which they reach through their own `Disk`.
+//! Deliberately absent: decisions, and the data of nodes, which they reach through their own
+//! `Disk`.
 
 mod linux;
 
@@ -47,7 +50,8 @@ pub struct FileSystem {
     pub disks: BTreeSet<PathBuf>,
 }
 
-/// The operating system of a machine. All methods block the thread. Each change is atomic, and durable when it returns.
+/// The operating system of a machine. All methods block the thread. Each change is atomic, and
+/// durable when it returns.
 pub trait System: Debug + Send + Sync + 'static {
     /// Reads a whole file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
@@ -70,16 +74,23 @@ pub trait System: Debug + Send + Sync + 'static {
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Locks a file, and creates it if needed. Returns `None` if another process holds a conflicting lock.
+    /// Locks a file, and creates it if needed. Returns `None` if another process holds a
+    /// conflicting lock.
     fn try_lock(&self, path: &Path, kind: LockKind) -> io::Result<Option<Lock>>;
 
     /// Loads an identity from the CA certificate, its own certificate and its private key.
-    fn identity(&self, authority: &Path, certificate: &Path, key: &Path) -> Result<Identity, IdentityError>;
+    fn identity(
+        &self,
+        authority: &Path,
+        certificate: &Path,
+        key: &Path,
+    ) -> Result<Identity, IdentityError>;
 
     /// Describes the file system of a directory that exists.
     fn file_system(&self, directory: &Path) -> io::Result<FileSystem>;
 
-    /// Checks that [`System::give`] would succeed, and that the service user can reach the directory.
+    /// Checks that [`System::give`] would succeed, and that the service user can reach the
+    /// directory.
     fn check_rights(&self, directory: &Path, privileges: Privileges) -> Result<(), Failure>;
 
     /// Creates a directory if needed, and lets only `owner` enter it.
@@ -88,7 +99,12 @@ pub trait System: Debug + Send + Sync + 'static {
     /// Tests the disk that holds `directory`, which should have `label`, for at most `time`.
     ///
     /// Never blocks the thread, even if the disk hangs.
-    fn probe(&self, directory: PathBuf, label: DiskLabel, time: Duration) -> BoxFuture<'static, DiskCondition>;
+    fn probe(
+        &self,
+        directory: PathBuf,
+        label: DiskLabel,
+        time: Duration,
+    ) -> BoxFuture<'static, DiskCondition>;
 
     /// Starts a node's process, which dies when the calling process exits.
     ///
@@ -127,6 +143,10 @@ impl dyn System {
 
     /// Describes the file system of a directory, or of its parent if it does not exist.
     pub(crate) fn file_system_for(&self, directory: &Path) -> io::Result<FileSystem> {
-        self.file_system(if self.has(directory) { directory } else { dfs_client::local_file::directory_of(directory) })
+        self.file_system(if self.has(directory) {
+            directory
+        } else {
+            dfs_client::local_file::directory_of(directory)
+        })
     }
 }

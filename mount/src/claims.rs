@@ -1,7 +1,8 @@
 //! The files that the mount locks or holds, and the calls that wait for them.
 //!
-//! A *claim* is the set of locks that the session has on one file in the cluster. [`LockTable`] decides conflicts
-//! within the mount. This module shares that table among tasks, and sends no requests.
+//! A *claim* is the set of locks that the session has on one file in the cluster. [`LockTable`]
+//! decides conflicts within the mount. This module shares that table among tasks, and sends no
+//! requests.
 
 use crate::inode::Inode;
 use crate::interface::{HandleNumber, InodeNumber, ProcessTree};
@@ -134,7 +135,13 @@ impl Claims {
     pub fn file(&self, inode: &Arc<Inode>) -> Arc<ClaimedFile> {
         let id = inode.cluster_id();
         let inode = Arc::clone(inode);
-        let new_file = || ClaimedFile { id, inode, order: ().into(), released: Notify::new(), settling: ().into() };
+        let new_file = || ClaimedFile {
+            id,
+            inode,
+            order: ().into(),
+            released: Notify::new(),
+            settling: ().into(),
+        };
 
         Arc::clone(self.files.lock().entry(id).or_insert_with(|| Arc::new(new_file())))
     }
@@ -154,7 +161,12 @@ impl Claims {
     }
 
     /// Returns a lock in this mount that conflicts with `lock`, and its owner.
-    pub fn local_conflict(&self, id: InodeId, owner: LockOwner, lock: &Lock) -> Option<(LockOwner, Lock)> {
+    pub fn local_conflict(
+        &self,
+        id: InodeId,
+        owner: LockOwner,
+        lock: &Lock,
+    ) -> Option<(LockOwner, Lock)> {
         self.table.lock().conflict(id, owner, lock)
     }
 
@@ -169,7 +181,12 @@ impl Claims {
     }
 
     /// Returns the strongest mode of an owner's locks in a range, and their locker.
-    pub fn strongest(&self, id: InodeId, owner: LockOwner, range: &Range<u64>) -> Option<(LockMode, Locker)> {
+    pub fn strongest(
+        &self,
+        id: InodeId,
+        owner: LockOwner,
+        range: &Range<u64>,
+    ) -> Option<(LockMode, Locker)> {
         let table = self.table.lock();
         let holding = table.holding(id, owner)?;
         Some((holding.strongest(range)?, holding.locker))
@@ -178,7 +195,12 @@ impl Claims {
     /// Records that `owner` waits for `holder`, until the guard is dropped.
     ///
     /// Fails with `EDEADLK` if the wait would cause a deadlock.
-    pub fn begin_local_wait(&self, id: InodeId, owner: LockOwner, holder: LockOwner) -> Result<LocalWait<'_>, Errno> {
+    pub fn begin_local_wait(
+        &self,
+        id: InodeId,
+        owner: LockOwner,
+        holder: LockOwner,
+    ) -> Result<LocalWait<'_>, Errno> {
         if self.table.lock().begin_wait(owner, id, holder) {
             Ok(LocalWait { table: &self.table, owner })
         } else {
@@ -222,7 +244,13 @@ impl Claims {
     /// Weakens an owner's locks in a range to `mode`, or releases them.
     ///
     /// The caller must then send the new claim to the cluster.
-    pub fn release(&self, file: &ClaimedFile, owner: LockOwner, range: Range<u64>, mode: Option<LockMode>) {
+    pub fn release(
+        &self,
+        file: &ClaimedFile,
+        owner: LockOwner,
+        range: Range<u64>,
+        mode: Option<LockMode>,
+    ) {
         self.table.lock().lower(file.id, owner, range, mode);
         file.wake_waiters();
     }
@@ -295,16 +323,26 @@ impl Claims {
 
     /// Returns true if a process has locks. Fails with `EIO` if it has lost one.
     ///
-    /// A process has the locks that it has taken, and each `flock` whose descriptor it has inherited.
-    pub fn check_process(&self, process: u32, processes: Option<&Arc<dyn ProcessTree>>) -> Result<bool, Errno> {
-        // The kernel reports process 0 for all programs outside the mount's PID namespace. Only their handles are
-        // fenced.
+    /// A process has the locks that it has taken, and each `flock` whose descriptor it has
+    /// inherited.
+    pub fn check_process(
+        &self,
+        process: u32,
+        processes: Option<&Arc<dyn ProcessTree>>,
+    ) -> Result<bool, Errno> {
+        // The kernel reports process 0 for all programs outside the mount's PID namespace. Only
+        // their handles are fenced.
         if process == 0 || self.table.lock().is_empty() {
             return Ok(false);
         }
 
         let mut is_lost_by_file: BTreeMap<InodeNumber, bool> = BTreeMap::new();
-        for holding in self.table.lock().of_process(process).filter(|holding| holding.locker.process == process) {
+        for holding in self
+            .table
+            .lock()
+            .of_process(process)
+            .filter(|holding| holding.locker.process == process)
+        {
             *is_lost_by_file.entry(holding.locker.number).or_default() |= holding.is_lost();
         }
 
@@ -320,7 +358,8 @@ impl Claims {
                     .collect();
 
                 for (number, is_lost) in flocks {
-                    if !is_lost_by_file.contains_key(&number) && processes.has_open(process, number) {
+                    if !is_lost_by_file.contains_key(&number) && processes.has_open(process, number)
+                    {
                         is_lost_by_file.insert(number, is_lost);
                     }
                 }

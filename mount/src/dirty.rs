@@ -76,7 +76,8 @@ impl DirtyRanges {
 
     /// Returns true if one more change could exceed the limit on ranges in a commit.
     pub fn fills_commit(&self) -> bool {
-        // Each non-sequential change adds up to two ranges: its own, and one by splitting an older range.
+        // Each non-sequential change adds up to two ranges: its own, and one by splitting an older
+        // range.
         2 * (self.breaks + 1) > COMMIT_RANGES_MAX
     }
 
@@ -141,7 +142,8 @@ impl DirtyRanges {
 
     fn insert(&mut self, range: Range<u64>, bytes: DirtyBytes) {
         let is_hole = bytes == DirtyBytes::Zero;
-        let continues_last_change = self.last_change == Some(ChangeEnd { offset: range.start, is_hole });
+        let continues_last_change =
+            self.last_change == Some(ChangeEnd { offset: range.start, is_hole });
         if !continues_last_change {
             self.breaks += 1;
         }
@@ -166,7 +168,8 @@ impl DirtyRanges {
         parts
     }
 
-    /// Returns the first of the [parts](DirtyRanges::parts) of a range. The range must not be empty.
+    /// Returns the first of the [parts](DirtyRanges::parts) of a range. The range must not be
+    /// empty.
     pub fn first_part(&self, span: FileSpan) -> FilePart {
         match self.ranges.overlapping(span.range()).next() {
             Some((range, bytes)) if range.start <= span.offset => {
@@ -188,7 +191,11 @@ impl DirtyRanges {
         for (range, bytes) in self.ranges.iter() {
             let is_hole = *bytes == DirtyBytes::Zero;
             // Clip a hole to the base, because the bytes beyond it are zero anyway.
-            let end = if is_hole { range.end.min(base_size).min(self.size(base_size)) } else { range.end };
+            let end = if is_hole {
+                range.end.min(base_size).min(self.size(base_size))
+            } else {
+                range.end
+            };
             let span = FileSpan::from(range.start..end);
             let source = if is_hole { RangeSource::Hole } else { RangeSource::Upload };
 

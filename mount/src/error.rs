@@ -58,7 +58,8 @@ impl From<ClientError> for StoreError {
     /// Classifies an error. A refusal is final unless its cause is known to be transient.
     fn from(error: ClientError) -> StoreError {
         let is_temporary = match error {
-            // The upload's source may itself have failed to read from the cluster. Classify that inner error.
+            // The upload's source may itself have failed to read from the cluster. Classify that
+            // inner error.
             ClientError::Source(error) => {
                 return match error.downcast::<ClientError>() {
                     Ok(inner) => StoreError::from(inner),
@@ -66,13 +67,22 @@ impl From<ClientError> for StoreError {
                 };
             }
             ClientError::Refused(
-                Refusal::MetadataFull | Refusal::CopiesPending { .. } | Refusal::TooManyExtents { .. },
+                Refusal::MetadataFull
+                | Refusal::CopiesPending { .. }
+                | Refusal::TooManyExtents { .. },
             )
             | ClientError::Replaced { .. } => true,
-            _ => error.needs_new_upload() || matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage),
+            _ => {
+                error.needs_new_upload()
+                    || matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage)
+            }
         };
 
-        if is_temporary { StoreError::Temporary(stale_errno(error)) } else { StoreError::Final(stale_errno(error)) }
+        if is_temporary {
+            StoreError::Temporary(stale_errno(error))
+        } else {
+            StoreError::Final(stale_errno(error))
+        }
     }
 }
 
@@ -89,8 +99,11 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
     match error.into() {
         ClientError::NotFound { .. } => Errno::NOENT,
         ClientError::NameExists { .. } => Errno::EXIST,
-        ClientError::Replaced { .. } | ClientError::Refused(Refusal::NotFound | Refusal::DirectoryGone) => Errno::STALE,
-        ClientError::Name(InvalidName::TooLong | InvalidName::TooDeep | InvalidName::ComponentTooLong)
+        ClientError::Replaced { .. }
+        | ClientError::Refused(Refusal::NotFound | Refusal::DirectoryGone) => Errno::STALE,
+        ClientError::Name(
+            InvalidName::TooLong | InvalidName::TooDeep | InvalidName::ComponentTooLong,
+        )
         | ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep) => Errno::NAMETOOLONG,
         ClientError::Name(_) => Errno::INVAL,
         ClientError::Refused(Refusal::NameConflict) => Errno::NOTDIR,
@@ -101,10 +114,14 @@ pub(crate) fn errno(error: impl Into<ClientError>) -> Errno {
         ClientError::Refused(Refusal::MetadataFull | Refusal::TooLarge) => Errno::NOSPC,
         error if error.kind() == ErrorKind::Quota => Errno::DQUOT,
         ClientError::Refused(Refusal::CrossesMark) => Errno::XDEV,
-        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::ReadOnly) | Refusal::Mirror(_)) => Errno::ROFS,
+        ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::ReadOnly) | Refusal::Mirror(_)) => {
+            Errno::ROFS
+        }
         ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::IsRoot)) => Errno::BUSY,
         ClientError::Refused(Refusal::TooManyLocks) => Errno::NOLCK,
-        ClientError::Refused(Refusal::Bucket(BucketRefusal::Sealed | BucketRefusal::Locked)) => Errno::PERM,
+        ClientError::Refused(Refusal::Bucket(BucketRefusal::Sealed | BucketRefusal::Locked)) => {
+            Errno::PERM
+        }
         ClientError::Refused(Refusal::Bucket(BucketRefusal::IsBucket)) => Errno::BUSY,
         ClientError::Refused(Refusal::Bucket(BucketRefusal::NotEmpty)) => Errno::NOTEMPTY,
         ClientError::Refused(Refusal::LevelTooLow { .. }) => Errno::NOTSUP,

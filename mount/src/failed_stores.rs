@@ -1,4 +1,5 @@
-//! Remembers the closed files that wait for a retry, and the losses that no `fsync` has reported yet.
+//! Remembers the closed files that wait for a retry, and the losses that no `fsync` has reported
+//! yet.
 
 use crate::inode::Inode;
 use crate::limit::{KEPT_FILES_MAX, UNREPORTED_LOSSES_MAX};

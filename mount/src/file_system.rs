@@ -1,4 +1,5 @@
-//! The file system's API: one method for each kernel request, in terms of inode numbers and handles.
+//! The file system's API: one method for each kernel request, in terms of inode numbers and
+//! handles.
 
 mod content;
 mod lock;
@@ -6,8 +7,8 @@ mod lock;
 use crate::error::{MountError, errno};
 use crate::inode::Inode;
 use crate::interface::{
-    AttributeRequest, Attributes, Caller, Entry, FileKind, HandleNumber, InodeNumber, KernelCache, NewTime, Opened,
-    SpaceUse, WriteOrigin,
+    AttributeRequest, Attributes, Caller, Entry, FileKind, HandleNumber, InodeNumber, KernelCache,
+    NewTime, Opened, SpaceUse, WriteOrigin,
 };
 use crate::limit::CACHE_TIME;
 use crate::names::EntryName;
@@ -19,7 +20,8 @@ use bytes::Bytes;
 use dfs_client::{Client, Right, SessionId, World};
 use dfs_core::id::OperationId;
 use dfs_core::wire::metadata::{
-    AttributeChange, DEFAULT_ACL, ExtendedChange, FileAttributes, FileMode, FileOwner, FileType, is_acl,
+    AttributeChange, DEFAULT_ACL, ExtendedChange, FileAttributes, FileMode, FileOwner, FileType,
+    is_acl,
 };
 use dfs_transport::world::{OwnedTask, TaskFailure};
 use parking_lot::Mutex;
@@ -32,7 +34,9 @@ use tokio::time::Instant;
 
 /// A file system that is backed by a cluster. Clones share their state.
 ///
-/// The caller must act like Linux's VFS. It resolves paths, checks permissions and file types, and looks up a name before it creates, removes or renames it. After `ESTALE`, it resolves the path again.
+/// The caller must act like Linux's VFS. It resolves paths, checks permissions and file types, and
+/// looks up a name before it creates, removes or renames it. After `ESTALE`, it resolves the path
+/// again.
 ///
 /// Calls may interleave at their await points, but must not run in parallel.
 /// They fail with the error numbers of their system calls, and with `EIO` if the cluster
@@ -54,7 +58,8 @@ pub struct DirectoryPage {
 impl DirectoryPage {
     /// Passes each entry to `add`, until `add` returns true because its buffer is full.
     ///
-    /// `add` receives the offset of the next entry, the name and the entry. At the end of the directory it is not called. The entries `.` and `..` need no [`FileSystem::forget`].
+    /// `add` receives the offset of the next entry, the name and the entry. At the end of the
+    /// directory it is not called. The entries `.` and `..` need no [`FileSystem::forget`].
     pub fn fill(self, add: impl FnMut(u64, &OsStr, &Entry) -> bool) {
         self.volume.list(&self.directory, add);
     }
@@ -63,14 +68,24 @@ impl DirectoryPage {
 impl FileSystem {
     /// Starts a file system on the cluster of `client`.
     ///
-    /// The file system owns `world`'s scope, so it fails if any task in that scope fails. The client's tasks should run in the same scope.
+    /// The file system owns `world`'s scope, so it fails if any task in that scope fails. The
+    /// client's tasks should run in the same scope.
     ///
     /// # Errors
     /// The cluster does not respond, or lacks the directory to mount.
-    pub async fn start(world: &World, client: Client, settings: MountSettings) -> Result<FileSystem, MountError> {
+    pub async fn start(
+        world: &World,
+        client: Client,
+        settings: MountSettings,
+    ) -> Result<FileSystem, MountError> {
         let volume = Volume::new(world, client, settings).await?;
         let loops = volume.start_loops();
-        Ok(FileSystem { volume, operations: Arc::default(), caller: Caller::default(), _loops: loops.into() })
+        Ok(FileSystem {
+            volume,
+            operations: Arc::default(),
+            caller: Caller::default(),
+            _loops: loops.into(),
+        })
     }
 
     /// Returns a clone that makes its requests on behalf of `caller`.
@@ -135,7 +150,8 @@ impl FileSystem {
     /// Stores the changes of all files, refuses further ones, and ends the session.
     ///
     /// # Errors
-    /// A background task has failed, or some changes could not be stored. The log names their files.
+    /// A background task has failed, or some changes could not be stored. The log names their
+    /// files.
     pub async fn stop(&self) -> Result<(), MountError> {
         self.volume.stop().await
     }
@@ -147,12 +163,17 @@ impl FileSystem {
 
     /// Looks up a name in a directory.
     ///
-    /// To support NFS file handles, `.` finds any inode by its number, and `..` finds a directory's parent.
+    /// To support NFS file handles, `.` finds any inode by its number, and `..` finds a directory's
+    /// parent.
     pub async fn look_up(&self, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
         let inode = match name.as_encoded_bytes() {
             b"." => self.volume.find_by_handle(directory).await?,
             b".." => self.volume.find_parent(&self.inode(directory).await?).await?,
-            _ => self.volume.look_up(&*self.inode(directory).await?, name, self.caller.thread).await?,
+            _ => {
+                self.volume
+                    .look_up(&*self.inode(directory).await?, name, self.caller.thread)
+                    .await?
+            }
         };
 
         self.volume.update_found(&inode).await?;
@@ -175,7 +196,11 @@ impl FileSystem {
     }
 
     /// Like [`FileSystem::attributes`], before a read through a handle.
-    pub async fn attributes_of_open(&self, inode: InodeNumber, handle: HandleNumber) -> Result<Attributes, Errno> {
+    pub async fn attributes_of_open(
+        &self,
+        inode: InodeNumber,
+        handle: HandleNumber,
+    ) -> Result<Attributes, Errno> {
         let attributes = self.attributes(inode).await?;
 
         if let Ok(file) = self.volume.file(handle)
@@ -214,11 +239,16 @@ impl FileSystem {
     }
 
     /// Changes attributes or the size, and returns the new attributes.
-    pub async fn set_attributes(&self, inode: InodeNumber, mut request: AttributeRequest) -> Result<Attributes, Errno> {
+    pub async fn set_attributes(
+        &self,
+        inode: InodeNumber,
+        mut request: AttributeRequest,
+    ) -> Result<Attributes, Errno> {
         let volume = &self.volume;
         let inode = self.mutable(inode).await?;
 
-        // A personal mount shows all files as its user's. Ignore a `chown` to that user, and refuse any other.
+        // A personal mount shows all files as its user's. Ignore a `chown` to that user, and refuse
+        // any other.
         if self.is_personal() {
             let is_other_user = request.user.is_some_and(|id| id != volume.owner().user);
             let is_other_group = request.group.is_some_and(|id| id != volume.owner().group);
@@ -239,7 +269,9 @@ impl FileSystem {
         if request.size.is_some() {
             self.end_operation();
         }
-        volume.set_attributes(&inode, update, request.size, file.as_deref(), self.session()?).await?;
+        volume
+            .set_attributes(&inode, update, request.size, file.as_deref(), self.session()?)
+            .await?;
         Ok(volume.attributes(&inode))
     }
 
@@ -264,7 +296,8 @@ impl FileSystem {
         let changes_owner = user.is_some() || group.is_some();
         let clears_set_id = is_file && mode.is_none() && (is_unprivileged_change || changes_owner);
 
-        // Store an owner together with set-ID bits, because mounts ignore them on a file without an owner.
+        // Store an owner together with set-ID bits, because mounts ignore them on a file without an
+        // owner.
         let mode = mode.map(FileMode::from);
         let needs_owner = is_file && mode.is_some_and(|mode| mode != mode.without_set_id());
 
@@ -275,19 +308,31 @@ impl FileSystem {
     /// Returns the value of an extended attribute.
     pub async fn extended(&self, inode: InodeNumber, name: &str) -> Result<Vec<u8>, Errno> {
         check_namespace(name)?;
-        self.fresh_inode(inode).await?.state.lock().attributes().extended_value(name).ok_or(Errno::NODATA)
+        self.fresh_inode(inode)
+            .await?
+            .state
+            .lock()
+            .attributes()
+            .extended_value(name)
+            .ok_or(Errno::NODATA)
     }
 
     /// Returns the names of the extended attributes.
     pub async fn extended_names(&self, inode: InodeNumber) -> Result<Vec<String>, Errno> {
         let inode = self.fresh_inode(inode).await?;
         let state = inode.state.lock();
-        Ok(state.attributes().extended_names().filter(|name| check_namespace(name).is_ok()).cloned().collect())
+        Ok(state
+            .attributes()
+            .extended_names()
+            .filter(|name| check_namespace(name).is_ok())
+            .cloned()
+            .collect())
     }
 
     /// Sets or removes an extended attribute.
     ///
-    /// `must_exist` is `Some(true)` if the attribute must already exist, and `Some(false)` if it must not.
+    /// `must_exist` is `Some(true)` if the attribute must already exist, and `Some(false)` if it
+    /// must not.
     pub async fn set_extended(
         &self,
         inode: InodeNumber,
@@ -297,7 +342,9 @@ impl FileSystem {
         check_namespace(&change.name)?;
 
         let must_exist = if is_acl(&change.name) { None } else { must_exist };
-        self.volume.set_extended(&self.mutable(inode).await?, change, must_exist, self.session()?).await
+        self.volume
+            .set_extended(&self.mutable(inode).await?, change, must_exist, self.session()?)
+            .await
     }
 
     /// Creates a directory.
@@ -310,9 +357,11 @@ impl FileSystem {
     ) -> Result<Entry, Errno> {
         let directory = self.mutable(directory).await?;
         let inherited_bits = u32::from(self.volume.attributes(&directory).mode) & libc::S_ISGID;
-        let attributes = self.begin_creation(&directory, FileType::Regular, mode | inherited_bits, owner);
+        let attributes =
+            self.begin_creation(&directory, FileType::Regular, mode | inherited_bits, owner);
 
-        Ok(self.entry(&self.volume.make_directory(&directory, name, attributes, &self.tree()?).await?))
+        Ok(self
+            .entry(&self.volume.make_directory(&directory, name, attributes, &self.tree()?).await?))
     }
 
     /// Creates and stores an empty file, a named pipe, a socket or a device: mknod(2).
@@ -363,7 +412,12 @@ impl FileSystem {
     }
 
     /// Gives a file another name: link(2). The file is stored first.
-    pub async fn link(&self, inode: InodeNumber, directory: InodeNumber, name: &OsStr) -> Result<Entry, Errno> {
+    pub async fn link(
+        &self,
+        inode: InodeNumber,
+        directory: InodeNumber,
+        name: &OsStr,
+    ) -> Result<Entry, Errno> {
         let inode = self.inode(inode).await?;
         let directory = self.mutable(directory).await?;
         // Treat a snapshot as another file system, which hard links cannot reach.
@@ -374,8 +428,9 @@ impl FileSystem {
         let tree = self.tree()?;
         self.end_operation();
 
-        let linked_inode =
-            self.change_names(async move { volume.link(&inode, &directory, &name, &tree).await }).await?;
+        let linked_inode = self
+            .change_names(async move { volume.link(&inode, &directory, &name, &tree).await })
+            .await?;
         Ok(self.entry(&linked_inode))
     }
 
@@ -387,13 +442,21 @@ impl FileSystem {
     /// Removes a name: rmdir(2) if `is_directory`, and otherwise unlink(2).
     ///
     /// Fails with `ESTALE` if the name no longer refers to the inode that its lookup returned.
-    pub async fn remove(&self, directory: InodeNumber, name: OsString, is_directory: bool) -> Result<(), Errno> {
+    pub async fn remove(
+        &self,
+        directory: InodeNumber,
+        name: OsString,
+        is_directory: bool,
+    ) -> Result<(), Errno> {
         let volume = Arc::clone(&self.volume);
         let directory = self.mutable(directory).await?;
         let tree = self.tree()?.in_operation(self.operation());
         let directory_id = directory.id;
 
-        self.change_names(async move { volume.remove(&directory, &name, is_directory, &tree).await }).await?;
+        self.change_names(
+            async move { volume.remove(&directory, &name, is_directory, &tree).await },
+        )
+        .await?;
         if !is_directory {
             self.volume.handle_removal(self.caller.thread, directory_id);
         }
@@ -402,7 +465,8 @@ impl FileSystem {
 
     /// Moves a name: rename(2).
     ///
-    /// Fails if the new name exists and `replaces` is false. Fails with `ESTALE` if the old name no longer refers to the inode that its lookup returned.
+    /// Fails if the new name exists and `replaces` is false. Fails with `ESTALE` if the old name no
+    /// longer refers to the inode that its lookup returned.
     pub async fn rename(
         &self,
         old_directory: InodeNumber,
@@ -453,7 +517,8 @@ impl FileSystem {
         let attributes = self.begin_creation(&directory, FileType::Regular, mode, owner);
         let file = self.create_file(&directory, name, attributes, flags).await?;
 
-        // Store an `O_EXCL` file at once, so that the cluster decides who created it first. In a versioned bucket, defer that: the empty file would become a version.
+        // Store an `O_EXCL` file at once, so that the cluster decides who created it first. In a
+        // versioned bucket, defer that: the empty file would become a version.
         let is_deferred = self.volume.settings().defers_exclusive_creates || file.inode.is_sealed();
         if flags & libc::O_EXCL != 0 && !is_deferred {
             self.volume.synchronise(&file).await?;
@@ -505,7 +570,11 @@ impl FileSystem {
     /// Returns a directory's entries after `offset`.
     ///
     /// `offset` is zero, or a position from any listing of this directory.
-    pub async fn read_directory(&self, handle: HandleNumber, offset: u64) -> Result<DirectoryPage, Errno> {
+    pub async fn read_directory(
+        &self,
+        handle: HandleNumber,
+        offset: u64,
+    ) -> Result<DirectoryPage, Errno> {
         let mut directory = self.volume.directory(handle)?.lock_owned().await;
         self.volume.seek(&mut directory, offset).await?;
         Ok(DirectoryPage { volume: Arc::clone(&self.volume), directory })
@@ -528,14 +597,16 @@ impl FileSystem {
 
     /// Like [`FileSystem::run_to_end`], for a link, a removal or a rename.
     ///
-    /// The cluster checks that such a request affects the expected inodes, so a guessed lookup needs no check here.
+    /// The cluster checks that such a request affects the expected inodes, so a guessed lookup
+    /// needs no check here.
     async fn change_names<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, Errno>> + Send + 'static,
     ) -> Result<T, Errno> {
         self.volume.drop_guess(self.caller.thread);
 
-        // If the caller holds locks and is interrupted, the guard delays their release until the change has ended.
+        // If the caller holds locks and is interrupted, the guard delays their release until the
+        // change has ended.
         let (sender, receiver) = watch::channel(());
         let _guard = self.session()?.map(|_| self.volume.await_change(receiver));
         let change = async move {
@@ -559,7 +630,8 @@ impl FileSystem {
 
     /// Returns an inode with fresh attributes, for reading its extended attributes.
     async fn fresh_inode(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
-        // Pass thread 0, so that the check of a guessed name is left to the caller's next request. The kernel reads access control lists while it is still resolving the path.
+        // Pass thread 0, so that the check of a guessed name is left to the caller's next request.
+        // The kernel reads access control lists while it is still resolving the path.
         let inode = self.volume.inode(number, 0).await?;
         self.volume.update_attributes(&inode).await?;
         Ok(inode)
@@ -597,15 +669,29 @@ impl FileSystem {
     }
 
     /// Ends the caller's operation before it creates an inode, and returns the new attributes.
-    fn begin_creation(&self, directory: &Inode, file_type: FileType, mode: u32, owner: FileOwner) -> FileAttributes {
+    fn begin_creation(
+        &self,
+        directory: &Inode,
+        file_type: FileType,
+        mode: u32,
+        owner: FileOwner,
+    ) -> FileAttributes {
         self.end_operation();
 
         // A set-group-ID directory passes on its group: inode(7).
         let parent = self.volume.attributes(directory);
-        let group = if u32::from(parent.mode) & libc::S_ISGID == 0 { owner.group } else { parent.owner.group };
+        let group = if u32::from(parent.mode) & libc::S_ISGID == 0 {
+            owner.group
+        } else {
+            parent.owner.group
+        };
 
         // A default access control list overrides the umask: acl(5).
-        let umask = if directory.state.lock().attributes().has_extended(DEFAULT_ACL) { 0 } else { self.caller.umask };
+        let umask = if directory.state.lock().attributes().has_extended(DEFAULT_ACL) {
+            0
+        } else {
+            self.caller.umask
+        };
         let mode = Some((mode & !umask).into());
 
         // For a personal mount the cluster chooses the owner, as it does for the command line.
@@ -618,15 +704,19 @@ impl FileSystem {
         self.volume.remember(inode);
         let attributes = self.volume.attributes(inode);
 
-        // Let the kernel cache only the names of directories. Each `open` of a file then starts with a lookup, and needs no other request to the cluster.
-        let name_valid = if attributes.kind == FileKind::Directory { CACHE_TIME } else { Duration::ZERO };
+        // Let the kernel cache only the names of directories. Each `open` of a file then starts
+        // with a lookup, and needs no other request to the cluster.
+        let name_valid =
+            if attributes.kind == FileKind::Directory { CACHE_TIME } else { Duration::ZERO };
         Entry { attributes, attributes_valid: attributes.valid, name_valid }
     }
 
     /// Assigns a handle to an open file, and returns the reply for the kernel.
     fn register_handle(&self, mut file: OpenFile) -> Opened {
-        // Fall back to the thread id, because finding the process for each `open` is too slow. Programs that pass on locks, such as shells, have one thread, so both ids are equal.
-        file.opener = if self.caller.process == 0 { self.caller.thread } else { self.caller.process };
+        // Fall back to the thread id, because finding the process for each `open` is too slow.
+        // Programs that pass on locks, such as shells, have one thread, so both ids are equal.
+        file.opener =
+            if self.caller.process == 0 { self.caller.thread } else { self.caller.process };
 
         let keeps_cache = file.inode.state.lock().kernel().can_keep_pages();
         Opened { keeps_cache, is_direct: file.is_direct, handle: self.volume.add_handle(file) }

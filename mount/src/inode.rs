@@ -58,7 +58,8 @@ impl Drop for WriteLock {
 pub struct Inode {
     /// The id under which the kernel knows the inode.
     ///
-    /// Requests to the cluster use [`InodeState::id`]. The two differ in a snapshot, and if a new file or a draft was stored under another id.
+    /// Requests to the cluster use [`InodeState::id`]. The two differ in a snapshot, and if a new
+    /// file or a draft was stored under another id.
     pub id: InodeId,
     pub state: Mutex<InodeState>,
     /// The unused part of [`FILE_READS_BYTES_MAX`], one permit per byte.

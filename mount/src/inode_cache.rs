@@ -1,6 +1,8 @@
 //! Keeps the inodes that the kernel is likely to use again, in bounded memory.
 //!
-//! The mount never asks the kernel to forget a name, because that would detach the working directories and mount points below it. So the kernel may know inodes that this cache has evicted. Inode numbers are the cluster's ids, so the mount can fetch such an inode again.
+//! The mount never asks the kernel to forget a name, because that would detach the working
+//! directories and mount points below it. So the kernel may know inodes that this cache has
+//! evicted. Inode numbers are the cluster's ids, so the mount can fetch such an inode again.
 
 use crate::inode::Inode;
 use crate::interface::InodeNumber;
@@ -17,7 +19,8 @@ pub struct InodeCache {
     bytes_max: usize,
     /// Eviction starts when `bytes` exceeds this threshold.
     ///
-    /// It stays above the size of the inodes in use, so that they do not cause a scan on every insertion.
+    /// It stays above the size of the inodes in use, so that they do not cause a scan on every
+    /// insertion.
     bytes_trimmed_at: usize,
     /// A logical clock that advances with each use of an inode.
     uses: u64,
@@ -38,14 +41,21 @@ impl CachedInode {
     ///
     /// A directory that was removed must stay, because only the mount knows its generation.
     fn can_drop(&self) -> bool {
-        let is_used = Arc::strong_count(&self.inode) > 1 || self.inode.number() == InodeNumber::ROOT;
+        let is_used =
+            Arc::strong_count(&self.inode) > 1 || self.inode.number() == InodeNumber::ROOT;
         !is_used && self.inode.state.lock().links().removals() == 0
     }
 }
 
 impl InodeCache {
     pub fn new(bytes_max: usize) -> InodeCache {
-        InodeCache { cached: BTreeMap::new(), bytes: 0, bytes_max, bytes_trimmed_at: bytes_max, uses: 0 }
+        InodeCache {
+            cached: BTreeMap::new(),
+            bytes: 0,
+            bytes_max,
+            bytes_trimmed_at: bytes_max,
+            uses: 0,
+        }
     }
 
     pub fn get(&mut self, id: InodeId) -> Option<Arc<Inode>> {
@@ -88,7 +98,8 @@ impl InodeCache {
 
     /// Evicts the least recently used inodes, until a quarter of the limit is free.
     fn trim(&mut self) {
-        let mut idle_inodes: Vec<&CachedInode> = self.cached.values().filter(|cached| cached.can_drop()).collect();
+        let mut idle_inodes: Vec<&CachedInode> =
+            self.cached.values().filter(|cached| cached.can_drop()).collect();
         idle_inodes.sort_unstable_by_key(|cached| std::cmp::Reverse(cached.last_use));
 
         let target_bytes = self.bytes_max / 4 * 3;
@@ -121,8 +132,14 @@ mod tests {
     fn only_idle_inodes_are_dropped_and_the_oldest_first() {
         let live = LiveInodes::new(InodeId(1), Default::default());
         let mut cache = InodeCache::new(8 * INODE_OVERHEAD_BYTES);
-        let directory =
-            |id| live.create(InodeState::new(InodeId(id), Lifecycle::Directory, FileTime(1).into(), Instant::now()));
+        let directory = |id| {
+            live.create(InodeState::new(
+                InodeId(id),
+                Lifecycle::Directory,
+                FileTime(1).into(),
+                Instant::now(),
+            ))
+        };
 
         let open = directory(2);
         let removed = directory(3);
@@ -137,7 +154,8 @@ mod tests {
             assert!(cache.get(InodeId(4)).is_some() && cache.cached.len() <= 12);
         }
 
-        let stays = [1, 2, 3, 5, 980, 998].map(|id| cache.get(InodeId(id)).and(live.get(InodeId(id))).is_some());
+        let stays = [1, 2, 3, 5, 980, 998]
+            .map(|id| cache.get(InodeId(id)).and(live.get(InodeId(id))).is_some());
         assert_eq!(stays, [true, true, true, false, false, true]);
     }
 }

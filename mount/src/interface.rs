@@ -45,7 +45,8 @@ pub enum FileKind {
 pub struct Caller {
     /// The process id.
     ///
-    /// The mount uses it to group removals into one operation in the trash, and to fence a process that has lost a lock.
+    /// The mount uses it to group removals into one operation in the trash, and to fence a process
+    /// that has lost a lock.
     pub process: u32,
     /// The thread id, or zero if it is unknown.
     pub thread: u32,
@@ -62,7 +63,8 @@ pub struct Attributes {
     pub number: InodeNumber,
     /// A counter that increases when a directory is removed.
     ///
-    /// The kernel never reuses a removed directory's inode, so a restored directory must look like a new one.
+    /// The kernel never reuses a removed directory's inode, so a restored directory must look like
+    /// a new one.
     pub generation: u64,
     /// The file type.
     pub kind: FileKind,
@@ -90,7 +92,8 @@ pub struct Attributes {
 
 /// A directory entry, as returned by a lookup, a listing or a creation.
 ///
-/// Each entry gives the kernel one reference to the inode, which it must later [forget](crate::FileSystem::forget).
+/// Each entry gives the kernel one reference to the inode, which it must later
+/// [forget](crate::FileSystem::forget).
 #[derive(Clone, Copy, Debug)]
 pub struct Entry {
     /// The attributes of the inode.
@@ -137,7 +140,8 @@ pub trait ProcessTree: Send + Sync {
 
     /// Returns true if a process has the file with this number and name open for writing.
     ///
-    /// Returns false if that cannot be determined. The result is never cached, and the call may block.
+    /// Returns false if that cannot be determined. The result is never cached, and the call may
+    /// block.
     fn can_write(&self, process: u32, inode: InodeNumber, name: &[u8]) -> bool;
 }
 
@@ -197,7 +201,8 @@ pub struct SpaceUse {
 ///
 /// The calls may block until other requests have ended, so they run on a worker thread.
 ///
-/// The mount expects the kernel to refresh expired attributes before a cached read, and to drop a file's pages if its size or mtime has changed.
+/// The mount expects the kernel to refresh expired attributes before a cached read, and to drop a
+/// file's pages if its size or mtime has changed.
 pub trait KernelCache: Send + Sync {
     /// Drops the cached attributes of an inode.
     fn drop_attributes(&self, inode: InodeNumber);

@@ -1,7 +1,7 @@
 //! Jobs: the work that a background loop does for single files.
 //!
-//! Jobs run concurrently inside their loop's task. So a panic cancels all of them, and the restarted loop finds their
-//! work again.
+//! Jobs run concurrently inside their loop's task. So a panic cancels all of them, and the
+//! restarted loop finds their work again.
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::pin::pin;
@@ -17,7 +17,10 @@ impl JobFlag {
     }
 
     /// Sets the flag until the returned future has run `job`, or is dropped.
-    pub fn set_during<F: Future<Output = ()>>(&mut self, job: F) -> impl Future<Output = ()> + use<F> {
+    pub fn set_during<F: Future<Output = ()>>(
+        &mut self,
+        job: F,
+    ) -> impl Future<Output = ()> + use<F> {
         let guard = Arc::new(());
         self.0 = Arc::downgrade(&guard);
 
@@ -29,7 +32,10 @@ impl JobFlag {
 }
 
 /// Runs `jobs` until `pause` ends. The unfinished ones continue in the next call.
-pub async fn run_jobs_during(jobs: &mut FuturesUnordered<impl Future<Output = ()>>, pause: impl Future<Output = ()>) {
+pub async fn run_jobs_during(
+    jobs: &mut FuturesUnordered<impl Future<Output = ()>>,
+    pause: impl Future<Output = ()>,
+) {
     let mut pause = pin!(pause);
 
     loop {

@@ -1,13 +1,16 @@
 //! Mounts a cluster as a directory, with FUSE. `docs/MOUNT.md` says what programs can rely on.
 //!
-//! The [`FileSystem`] has one method for each kernel request. It does not depend on FUSE, so the simulator can call it too. It delegates to `volume`, which talks to the cluster. The modules `dirty`, `state`, `claims` and `lock_table` contain the rules, and do not use the network.
+//! The [`FileSystem`] has one method for each kernel request. It does not depend on FUSE, so the
+//! simulator can call it too. It delegates to `volume`, which talks to the cluster. The modules
+//! `dirty`, `state`, `claims` and `lock_table` contain the rules, and do not use the network.
 //!
-//! A [`Mount`] connects it to Linux: one thread reads the requests of the kernel, and starts a task for each.
-//! `volume/supervision.rs` says what happens when a task panics.
+//! A [`Mount`] connects it to Linux: one thread reads the requests of the kernel, and starts a task
+//! for each. `volume/supervision.rs` says what happens when a task panics.
 //!
 //! Every request to the cluster names an inode, or one name in a directory, by id.
 //!
-//! Deliberately absent: full paths, and callbacks from the cluster. The cluster learns that a file is open only if it is locked or has no name.
+//! Deliberately absent: full paths, and callbacks from the cluster. The cluster learns that a file
+//! is open only if it is locked or has no name.
 
 mod claims;
 mod dirty;
@@ -46,8 +49,8 @@ mod written_bytes;
 pub use error::MountError;
 pub use file_system::{DirectoryPage, FileSystem};
 pub use interface::{
-    AttributeRequest, Attributes, Caller, Entry, FileKind, HandleNumber, InodeNumber, KernelCache, LockRequest,
-    NewTime, Opened, ProcessTree, SpaceUse, WriteOrigin,
+    AttributeRequest, Attributes, Caller, Entry, FileKind, HandleNumber, InodeNumber, KernelCache,
+    LockRequest, NewTime, Opened, ProcessTree, SpaceUse, WriteOrigin,
 };
 pub use kernel::Mount;
 pub use limit::{CACHE_TIME, INODE_CACHE_BYTES};

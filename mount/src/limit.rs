@@ -29,7 +29,8 @@ pub const DIRTY_RANGES_MAX: usize = 128 * 1024;
 pub const STREAM_BYTES_MIN: u64 = 4 * MIB as u64;
 /// Minimum size of a copy by reference, in bytes.
 ///
-/// The kernel reads and writes smaller ranges. They then share a commit with other writes, and need no extent of their own.
+/// The kernel reads and writes smaller ranges. They then share a commit with other writes, and need
+/// no extent of their own.
 pub const SHARED_BYTES_MIN: u64 = 64 * 1024;
 /// Maximum size of one copy, in bytes.
 ///
@@ -40,12 +41,13 @@ pub const PARALLEL: usize = 3;
 /// Chunks in flight for a sequential transfer. It uses the first value that fits in memory.
 pub const PARALLEL_IN_ORDER: [usize; 2] = [PARALLEL + 1, PARALLEL];
 /// Maximum number of chunks in memory for all streaming uploads.
-pub const STREAM_CHUNKS_MAX: usize = chunks_in_memory(PARALLEL_IN_ORDER[0]) + chunks_in_memory(PARALLEL_IN_ORDER[1]);
+pub const STREAM_CHUNKS_MAX: usize =
+    chunks_in_memory(PARALLEL_IN_ORDER[0]) + chunks_in_memory(PARALLEL_IN_ORDER[1]);
 /// Maximum memory for all non-streaming uploads, in bytes.
 ///
 /// If one upload stalls, the remaining memory lets another send one chunk at a time.
-pub const STORING_BYTES_MAX: usize =
-    (chunks_in_memory(PARALLEL) + chunks_in_memory(1)) * dfs_core::limit::CHUNK_BYTES_DEFAULT as usize;
+pub const STORING_BYTES_MAX: usize = (chunks_in_memory(PARALLEL) + chunks_in_memory(1))
+    * dfs_core::limit::CHUNK_BYTES_DEFAULT as usize;
 /// Maximum memory for the read-ahead of all files, in bytes.
 pub const READ_AHEAD_BYTES_MAX: usize = 44 * MIB;
 /// Valid sizes of the cache of idle inodes. The total of 256 MiB assumes 32 MiB.
@@ -74,7 +76,8 @@ pub const SETTLE_BACKOFF: Backoff = Backoff::new(200, 10_000);
 pub const SESSION_TRIES_MAX: usize = 3;
 /// How often the mount asks which of its open files have lost their last name.
 pub const OPEN_FILES_CHECK_INTERVAL: Duration = Duration::from_secs(20);
-const _: () = assert!(2 * OPEN_FILES_CHECK_INTERVAL.as_secs() * 1000 < dfs_core::limit::PURGE_DELAY_MS);
+const _: () =
+    assert!(2 * OPEN_FILES_CHECK_INTERVAL.as_secs() * 1000 < dfs_core::limit::PURGE_DELAY_MS);
 /// After this many consecutive removals by a thread, the mount prefetches the next names.
 ///
 /// It prefetches earlier only if the previous listing has expired.

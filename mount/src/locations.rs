@@ -28,13 +28,20 @@ impl RecentLocations {
         if self.0.len() >= LOCATED_FILES_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(LocatedFile { revision: file.revision(), blob: file.blob, locations, found_at: now });
+        self.0.push_back(LocatedFile {
+            revision: file.revision(),
+            blob: file.blob,
+            locations,
+            found_at: now,
+        });
     }
 
     /// Returns the locations of a file, or an empty page if no recent ones are known.
     pub fn get(&self, file: &FileInfo, now: Instant) -> GroupPage {
-        let mut fresh_entries = self.0.iter().rev().take_while(|entry| now < entry.found_at + CACHE_TIME);
-        let entry = fresh_entries.find(|entry| entry.revision == file.revision() && entry.blob == file.blob);
+        let mut fresh_entries =
+            self.0.iter().rev().take_while(|entry| now < entry.found_at + CACHE_TIME);
+        let entry = fresh_entries
+            .find(|entry| entry.revision == file.revision() && entry.blob == file.blob);
         entry.map(|entry| entry.locations.clone()).unwrap_or_default()
     }
 }

@@ -1,7 +1,9 @@
-//! Tracks the locks of local programs, detects conflicts among them, and computes the session's claims.
+//! Tracks the locks of local programs, detects conflicts among them, and computes the session's
+//! claims.
 //!
-//! The cluster decides conflicts with other machines. So a lock enters the table after the cluster has granted it, and leaves the
-//! table before the cluster releases it. The table's locks are always a subset of the cluster's.
+//! The cluster decides conflicts with other machines. So a lock enters the table after the cluster
+//! has granted it, and leaves the table before the cluster releases it. The table's locks are
+//! always a subset of the cluster's.
 
 use crate::interface::{HandleNumber, InodeNumber};
 use dfs_client::InodeId;
@@ -148,11 +150,20 @@ impl LockTable {
 
     /// Returns the holdings whose locker or opener is this process.
     pub fn of_process(&self, process: u32) -> impl Iterator<Item = &Holding> {
-        self.processes.get(&process).into_iter().flatten().filter_map(|key| self.holding(key.file, key.owner))
+        self.processes
+            .get(&process)
+            .into_iter()
+            .flatten()
+            .filter_map(|key| self.holding(key.file, key.owner))
     }
 
     /// Returns another owner's lock that conflicts with `lock`, and that owner.
-    pub fn conflict(&self, file: InodeId, owner: LockOwner, lock: &Lock) -> Option<(LockOwner, Lock)> {
+    pub fn conflict(
+        &self,
+        file: InodeId,
+        owner: LockOwner,
+        lock: &Lock,
+    ) -> Option<(LockOwner, Lock)> {
         for holding in self.of_file(file) {
             if holding.locker.owner != owner
                 && let Some(conflict) = holding.locks().find(|other| other.conflicts_with(lock))
@@ -190,7 +201,10 @@ impl LockTable {
         let locks = self.files.entry(file).or_default();
         if !locks.holdings.contains_key(&locker.owner) {
             for process in [locker.process, locker.opener] {
-                self.processes.entry(process).or_default().insert(HoldingKey { file, owner: locker.owner });
+                self.processes
+                    .entry(process)
+                    .or_default()
+                    .insert(HoldingKey { file, owner: locker.owner });
             }
         }
 
@@ -200,7 +214,13 @@ impl LockTable {
     /// Weakens an owner's locks in a range to `mode`, or releases them.
     ///
     /// Lost locks stay in the table until their file is closed.
-    pub fn lower(&mut self, file: InodeId, owner: LockOwner, range: Range<u64>, mode: Option<LockMode>) {
+    pub fn lower(
+        &mut self,
+        file: InodeId,
+        owner: LockOwner,
+        range: Range<u64>,
+        mode: Option<LockMode>,
+    ) {
         let holding = self.files.get_mut(&file).and_then(|locks| locks.holdings.get_mut(&owner));
         let Some(holding) = holding else { return };
         if holding.strongest(&range) <= mode {
@@ -286,8 +306,14 @@ impl LockTable {
 
     /// Marks all locks as lost, because the session ended. Returns the files that had locks.
     pub fn handle_session_end(&mut self) -> Vec<InodeId> {
-        let is_locked = |locks: &FileLocks| locks.holdings.values().any(|holding| !holding.is_lost());
-        let locked_files = self.files.iter().filter(|(_, locks)| is_locked(locks)).map(|(file, _)| *file).collect();
+        let is_locked =
+            |locks: &FileLocks| locks.holdings.values().any(|holding| !holding.is_lost());
+        let locked_files = self
+            .files
+            .iter()
+            .filter(|(_, locks)| is_locked(locks))
+            .map(|(file, _)| *file)
+            .collect();
 
         for locks in self.files.values_mut() {
             for holding in locks.holdings.values_mut() {
@@ -305,8 +331,11 @@ impl LockTable {
 
     /// Records that `owner` waits for `holder`. Returns false if that would deadlock.
     pub fn begin_wait(&mut self, owner: LockOwner, file: InodeId, holder: LockOwner) -> bool {
-        // Follow the chain of waiting owners from `holder`, and check whether it leads back to `owner`.
-        let chain = std::iter::successors(Some(holder), |waiter| self.waits.get(waiter).map(|blocker| blocker.owner));
+        // Follow the chain of waiting owners from `holder`, and check whether it leads back to
+        // `owner`.
+        let chain = std::iter::successors(Some(holder), |waiter| {
+            self.waits.get(waiter).map(|blocker| blocker.owner)
+        });
         let is_deadlock = chain.take(self.waits.len() + 1).any(|waiter| waiter == owner);
 
         // Like Linux, detect deadlocks only among record locks.

@@ -76,7 +76,10 @@ impl MountStatus {
 /// Returns the value of [`TASKS_ATTRIBUTE`].
 pub(crate) fn describe_tasks(statistics: &TaskStatistics) -> String {
     let requests = format!("request_panics {}\n", statistics.request_panics);
-    let restarts = statistics.restarts.iter().map(|(task, restarts)| format!("restarts {task} {}\n", restarts.count));
+    let restarts = statistics
+        .restarts
+        .iter()
+        .map(|(task, restarts)| format!("restarts {task} {}\n", restarts.count));
 
     std::iter::once(requests).chain(restarts).collect()
 }
@@ -102,7 +105,9 @@ impl MountPoint {
 
         // First resolve only the parent, because a dead or hung mount does not respond.
         let within_parent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
-        within_parent().and_then(MountPoint::at).or_else(|| MountPoint::at(path.canonicalize().ok()?))
+        within_parent()
+            .and_then(MountPoint::at)
+            .or_else(|| MountPoint::at(path.canonicalize().ok()?))
     }
 
     /// Returns the mount with exactly this canonical path.
@@ -116,7 +121,9 @@ impl MountPoint {
     #[must_use]
     pub fn all() -> Vec<MountPoint> {
         let mut mounts: Vec<MountPoint> = Vec::new();
-        for line in fs::read("/proc/self/mountinfo").unwrap_or_default().split(|byte| *byte == b'\n') {
+        for line in
+            fs::read("/proc/self/mountinfo").unwrap_or_default().split(|byte| *byte == b'\n')
+        {
             let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
             let [_, _, device, root, path, options, ref rest @ ..] = fields[..] else { continue };
             let path = unescape_mount_path(path);
@@ -126,10 +133,18 @@ impl MountPoint {
             mounts.retain(|earlier| earlier.path != path);
 
             // The optional fields end with `-`. The file system type and the source follow.
-            if let Some([_, _, source]) = rest.windows(3).find(|fields| fields[..2] == [&b"-"[..], b"fuse.dfs"]) {
+            if let Some([_, _, source]) =
+                rest.windows(3).find(|fields| fields[..2] == [&b"-"[..], b"fuse.dfs"])
+            {
                 let options = String::from_utf8_lossy(options).into();
                 let source = unescape_mount_path(source).to_string_lossy().into();
-                mounts.push(MountPoint { path, device, root: unescape_mount_path(root), options, source });
+                mounts.push(MountPoint {
+                    path,
+                    device,
+                    root: unescape_mount_path(root),
+                    options,
+                    source,
+                });
             }
         }
 
@@ -142,7 +157,8 @@ impl MountPoint {
         &self.path
     }
 
-    /// Returns the directory of the file system that is mounted here. It is `/` except for a bind mount.
+    /// Returns the directory of the file system that is mounted here. It is `/` except for a bind
+    /// mount.
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
@@ -178,7 +194,8 @@ impl MountPoint {
 
     /// Returns the cluster and the directory that a path in the mount corresponds to.
     ///
-    /// `relative_path` need not exist. Returns `None` if the mount's process has died, or if this user cannot access the mount.
+    /// `relative_path` need not exist. Returns `None` if the mount's process has died, or if this
+    /// user cannot access the mount.
     #[must_use]
     pub fn source_at(&self, relative_path: &Path) -> Option<MountSource> {
         let mut value = vec![0; 2 * NAME_BYTES_MAX];
@@ -200,7 +217,9 @@ impl MountPoint {
         match rustix::fs::getxattr(&self.path, STATUS_ATTRIBUTE, &mut value) {
             Err(Errno::NOTCONN | Errno::CONNABORTED) => Ok(None),
             Err(error) => Err(error.into()),
-            Ok(length) => MountStatus::decode(&value[..length]).map(Some).ok_or(io::ErrorKind::InvalidData.into()),
+            Ok(length) => MountStatus::decode(&value[..length])
+                .map(Some)
+                .ok_or(io::ErrorKind::InvalidData.into()),
         }
     }
 
@@ -215,13 +234,19 @@ impl MountPoint {
     /// # Errors
     /// Programs use the mount, or it belongs to another user.
     pub fn unmount(&self, is_lazy: bool) -> io::Result<()> {
-        match rustix::mount::unmount(&self.path, if is_lazy { UnmountFlags::DETACH } else { UnmountFlags::empty() }) {
+        match rustix::mount::unmount(
+            &self.path,
+            if is_lazy { UnmountFlags::DETACH } else { UnmountFlags::empty() },
+        ) {
             Err(Errno::PERM) => {}
             outcome => return Ok(outcome?),
         }
 
         // An unprivileged user must unmount through the set-user-ID helper.
-        let output = Command::new("fusermount3").arg(if is_lazy { "-uz" } else { "-u" }).arg(&self.path).output();
+        let output = Command::new("fusermount3")
+            .arg(if is_lazy { "-uz" } else { "-u" })
+            .arg(&self.path)
+            .output();
         let output = output.map_err(|_| Errno::PERM)?;
 
         if output.status.success() {
@@ -244,7 +269,11 @@ impl MountPoint {
     /// # Errors
     /// Only root may do that.
     pub fn make_bind_read_only(&self) -> io::Result<()> {
-        Ok(rustix::mount::mount_remount(&self.path, MountFlags::BIND | flags(true, self.refuses_programs()), "")?)
+        Ok(rustix::mount::mount_remount(
+            &self.path,
+            MountFlags::BIND | flags(true, self.refuses_programs()),
+            "",
+        )?)
     }
 
     /// Lets the kernel send larger reads than 128 KiB. Only root may do that.

@@ -1,6 +1,7 @@
 //! The names under which the mount has found or created inodes.
 //!
-//! Other clients can change names at any time, so these may be stale. They tell the mount which inode the kernel expects when it removes or renames a name.
+//! Other clients can change names at any time, so these may be stale. They tell the mount which
+//! inode the kernel expects when it removes or renames a name.
 
 use crate::limit::CACHE_TIME;
 use crate::walk::Walk;
@@ -34,7 +35,10 @@ impl EntryName {
 
     /// Returns the path for a request.
     pub fn path(&self) -> Result<FilePath, rustix::io::Errno> {
-        Ok(FilePath::in_directory(self.directory, FileName::new(self.name.as_os_str()).map_err(crate::error::errno)?))
+        Ok(FilePath::in_directory(
+            self.directory,
+            FileName::new(self.name.as_os_str()).map_err(crate::error::errno)?,
+        ))
     }
 }
 
@@ -75,8 +79,16 @@ impl NameTable {
 
     /// Returns the inode of a name that was just listed for a running walk of this thread.
     ///
-    /// A listing normally answers one lookup per name. It answers a second one if the first guess `is_unchecked`, because `ls -l` looks up each name for its attributes, and again for its access control list.
-    pub fn take_listed(&mut self, name: &EntryName, thread: u32, is_unchecked: bool, now: Instant) -> Option<InodeId> {
+    /// A listing normally answers one lookup per name. It answers a second one if the first guess
+    /// `is_unchecked`, because `ls -l` looks up each name for its attributes, and again for its
+    /// access control list.
+    pub fn take_listed(
+        &mut self,
+        name: &EntryName,
+        thread: u32,
+        is_unchecked: bool,
+        now: Instant,
+    ) -> Option<InodeId> {
         let inode = self.inodes.get_mut(name)?;
 
         let remaining_guesses = inode.guesses.checked_sub(1)?;
@@ -103,7 +115,9 @@ impl NameTable {
     /// Returns the names in a directory with their inodes, sorted.
     pub fn entries(&self, directory: InodeId) -> impl Iterator<Item = (&OsStr, InodeId)> {
         let entries = self.inodes.range(EntryName::new(directory, "")..);
-        entries.take_while(move |(name, _)| name.directory == directory).map(|(name, inode)| (&*name.name, inode.id))
+        entries
+            .take_while(move |(name, _)| name.directory == directory)
+            .map(|(name, inode)| (&*name.name, inode.id))
     }
 
     /// Records that `name` referred to `inode` at the time `seen_at`, replacing any other inode.
@@ -124,7 +138,8 @@ impl NameTable {
 
     /// Removes the names of an inode, except those that were found after the time `until`.
     pub fn remove_old(&mut self, inode: InodeId, until: Instant) {
-        let old_names: Vec<EntryName> = self.of(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
+        let old_names: Vec<EntryName> =
+            self.of(inode).filter(|name| !self.is_newer(name, until)).cloned().collect();
         for name in &old_names {
             self.remove(name);
         }
@@ -167,7 +182,11 @@ mod tests {
     fn table(names: &[(u64, &str, u64)]) -> NameTable {
         let mut table = NameTable::default();
         for (directory, name, inode) in names {
-            table.insert(EntryName::new(InodeId(*directory), name), InodeId(*inode), Instant::now());
+            table.insert(
+                EntryName::new(InodeId(*directory), name),
+                InodeId(*inode),
+                Instant::now(),
+            );
         }
         table
     }
@@ -186,6 +205,9 @@ mod tests {
     #[test]
     fn a_path_ends_at_the_root_or_in_a_circle() {
         let table = table(&[(1, "a", 2), (2, "f", 3), (4, "b", 5), (5, "c", 4)]);
-        assert_eq!([3, 5, 9].map(|inode| table.describe(InodeId(inode), InodeId(1))), ["a/f", "#5/c/b", "#9"]);
+        assert_eq!(
+            [3, 5, 9].map(|inode| table.describe(InodeId(inode), InodeId(1))),
+            ["a/f", "#5/c/b", "#9"]
+        );
     }
 }

@@ -1,9 +1,12 @@
 //! Groups the removals of each process into operations, which `undelete` undoes as a whole.
 //!
-//! A database deletes its journal to finish a transaction. If `undelete` later restored that journal together with the database, the transaction would be rolled back. Two rules prevent this:
+//! A database deletes its journal to finish a transaction. If `undelete` later restored that
+//! journal together with the database, the transaction would be rolled back. Two rules prevent
+//! this:
 //!
 //! - An operation ends when its process creates or writes something.
-//! - A process's first listing after that starts a new operation. Removing a tree always begins with a listing.
+//! - A process's first listing after that starts a new operation. Removing a tree always begins
+//!   with a listing.
 
 use crate::limit::{OPERATION_IDLE_MAX, OPERATIONS_MAX};
 use dfs_client::OperationId;
@@ -24,7 +27,12 @@ struct Activity {
 
 impl OperationTable {
     /// Returns the operation for a removal by a process. Calls `begin` if it needs a new one.
-    pub fn join(&mut self, process: u32, now: Instant, begin: impl FnOnce() -> OperationId) -> OperationId {
+    pub fn join(
+        &mut self,
+        process: u32,
+        now: Instant,
+        begin: impl FnOnce() -> OperationId,
+    ) -> OperationId {
         *self.activity(process, now).operation.get_or_insert_with(begin)
     }
 
@@ -39,7 +47,8 @@ impl OperationTable {
 
     /// Returns a process's entry and marks it as used. An expired entry is reset.
     fn activity(&mut self, process: u32, now: Instant) -> &mut Activity {
-        let current_activity = self.0.remove(&process).filter(|activity| now < activity.used_at + OPERATION_IDLE_MAX);
+        let current_activity =
+            self.0.remove(&process).filter(|activity| now < activity.used_at + OPERATION_IDLE_MAX);
 
         // Evict the least recently used entry if the table is full.
         if self.0.len() >= OPERATIONS_MAX
@@ -49,7 +58,9 @@ impl OperationTable {
         }
 
         let new_activity = Activity { operation: None, has_listed: false, used_at: now };
-        self.0.entry(process).or_insert(Activity { used_at: now, ..current_activity.unwrap_or(new_activity) })
+        self.0
+            .entry(process)
+            .or_insert(Activity { used_at: now, ..current_activity.unwrap_or(new_activity) })
     }
 
     /// Ends a process's operation.
@@ -67,12 +78,20 @@ mod tests {
     fn a_process_stays_in_its_operation_until_it_writes_or_pauses() {
         let mut table = OperationTable::default();
         let now = Instant::now();
-        let join = |table: &mut OperationTable, process, now, new| table.join(process, now, || OperationId(new)).0;
+        let join = |table: &mut OperationTable, process, now, new| {
+            table.join(process, now, || OperationId(new)).0
+        };
 
-        assert_eq!([(7, 1), (8, 2), (7, 3)].map(|(process, new)| join(&mut table, process, now, new)), [1, 2, 1]);
+        assert_eq!(
+            [(7, 1), (8, 2), (7, 3)].map(|(process, new)| join(&mut table, process, now, new)),
+            [1, 2, 1]
+        );
 
         table.end(7);
-        assert_eq!([(7, 4), (8, 5)].map(|(process, new)| join(&mut table, process, now, new)), [4, 2]);
+        assert_eq!(
+            [(7, 4), (8, 5)].map(|(process, new)| join(&mut table, process, now, new)),
+            [4, 2]
+        );
         assert_eq!(join(&mut table, 8, now + OPERATION_IDLE_MAX, 6), 6);
     }
 

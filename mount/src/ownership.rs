@@ -16,7 +16,10 @@ impl Ownership {
     ///
     /// `stored` is the owner that the cluster gives to a personal mount's files.
     pub fn of_process(is_personal: bool, stored: Option<FileOwner>) -> Ownership {
-        let local = FileOwner { user: rustix::process::geteuid().as_raw(), group: rustix::process::getegid().as_raw() };
+        let local = FileOwner {
+            user: rustix::process::geteuid().as_raw(),
+            group: rustix::process::getegid().as_raw(),
+        };
         Ownership { local, stored: stored.unwrap_or(local), is_personal }
     }
 
@@ -39,7 +42,8 @@ impl Ownership {
 
     /// Returns true if a file with this stored owner may show its set-ID bits.
     ///
-    /// A file without an owner appears to belong to the mount's user, so it would run with that user's privileges. In a personal mount, the same applies to other users' files.
+    /// A file without an owner appears to belong to the mount's user, so it would run with that
+    /// user's privileges. In a personal mount, the same applies to other users' files.
     pub fn allows_set_id(&self, owner: Option<FileOwner>) -> bool {
         owner.is_some_and(|owner| !self.is_personal || owner.user == self.stored.user)
     }

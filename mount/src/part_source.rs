@@ -41,8 +41,13 @@ pub struct BaseReader {
 
 impl BaseReader {
     /// Starts to read, unless all parts have changed.
-    pub fn start(client: &Client, base: &Arc<FileRevision>, parts: &[FilePart]) -> Option<BaseReader> {
-        // Join parts that are less than a block apart, because storage nodes send whole blocks anyway.
+    pub fn start(
+        client: &Client,
+        base: &Arc<FileRevision>,
+        parts: &[FilePart],
+    ) -> Option<BaseReader> {
+        // Join parts that are less than a block apart, because storage nodes send whole blocks
+        // anyway.
         let mut spans: Vec<FileSpan> = Vec::new();
         for (span, _) in parts.iter().filter(|(_, bytes)| bytes.is_none()) {
             match spans.last_mut() {
@@ -66,8 +71,12 @@ impl BaseReader {
     /// Skips ahead to `offset`, and returns at most `length` bytes from there.
     async fn read(&mut self, offset: u64, length: usize) -> io::Result<Bytes> {
         while let Some(span) = self.spans.pop_front() {
-            let bytes_max = if span.offset < offset { (offset - span.offset) as usize } else { length };
-            let Some(bytes) = self.reader.next_up_to(bytes_max).await.map_err(io::Error::other)? else { break };
+            let bytes_max =
+                if span.offset < offset { (offset - span.offset) as usize } else { length };
+            let Some(bytes) = self.reader.next_up_to(bytes_max).await.map_err(io::Error::other)?
+            else {
+                break;
+            };
             if span.length > bytes.len() as u64 {
                 self.spans.push_front((span.offset + bytes.len() as u64..span.end()).into());
             }
@@ -103,20 +112,27 @@ impl PartSource {
     }
 
     /// Reads at most `length` bytes from the start of a part.
-    async fn read_part(&mut self, offset: u64, length: usize, bytes: Option<&DirtyBytes>) -> io::Result<Bytes> {
+    async fn read_part(
+        &mut self,
+        offset: u64,
+        length: usize,
+        bytes: Option<&DirtyBytes>,
+    ) -> io::Result<Bytes> {
         match (bytes, &mut self.base, self.spill.clone()) {
             (Some(DirtyBytes::Memory(buffer_offset, bytes)), ..) => {
                 Ok(bytes.slice((offset - buffer_offset) as usize..).split_to(length))
             }
             (Some(DirtyBytes::Spilled), _, Some(SpillReader { file, worker })) => {
                 let mut bytes = vec![0; length];
-                worker.run(move || file.read_exact_at(&mut bytes, offset).map(|()| bytes.into())).await?
+                worker
+                    .run(move || file.read_exact_at(&mut bytes, offset).map(|()| bytes.into()))
+                    .await?
             }
             (Some(DirtyBytes::Zero), ..) | (None, None, _) => Ok(vec![0; length].into()),
             (None, Some(base), _) => base.read(offset, length).await,
-            (Some(DirtyBytes::Streamed | DirtyBytes::Spilled), ..) => {
-                Err(io::Error::other("bytes that were uploaded while they were written cannot be sent again"))
-            }
+            (Some(DirtyBytes::Streamed | DirtyBytes::Spilled), ..) => Err(io::Error::other(
+                "bytes that were uploaded while they were written cannot be sent again",
+            )),
         }
     }
 }
@@ -130,7 +146,8 @@ impl Source for PartSource {
     }
 
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
-        let next_part = if self.parts.is_empty() { self.receive().await } else { self.parts.pop_front() };
+        let next_part =
+            if self.parts.is_empty() { self.receive().await } else { self.parts.pop_front() };
         let Some((span, location)) = next_part else { return Ok(Bytes::new()) };
 
         let length = span.length.min(max.min(REQUEST_BYTES_MAX) as u64) as usize;

@@ -1,6 +1,9 @@
 //! Assigns 64-bit ids to the files and directories in snapshots.
 //!
-//! The cluster identifies them by inode id and commit number, which takes 128 bits, but the kernel's inode numbers have only 64. So the mount keeps the lower half of the inode id, and replaces the upper half and the commit number with the number of a *series*. The mapping is reversible, so these inodes can be evicted and fetched again like any others.
+//! The cluster identifies them by inode id and commit number, which takes 128 bits, but the
+//! kernel's inode numbers have only 64. So the mount keeps the lower half of the inode id, and
+//! replaces the upper half and the commit number with the number of a *series*. The mapping is
+//! reversible, so these inodes can be evicted and fetched again like any others.
 
 use crate::limit::SERIES_MAX;
 use dfs_client::{InodeId, Revision};
@@ -24,9 +27,11 @@ impl PastIds {
     pub fn id(&mut self, Revision { inode, commit }: Revision) -> InodeId {
         let first = Revision { inode: InodeId(inode.0 >> LOW_BITS << LOW_BITS), commit };
 
-        // Hash the commit and the id's upper half to a series number. Resolve collisions by linear probing.
+        // Hash the commit and the id's upper half to a series number. Resolve collisions by linear
+        // probing.
         let high_bits = inode.original().0 >> LOW_BITS;
-        let mut series = commit.0.wrapping_add(high_bits.wrapping_mul(HASH_MULTIPLIER)) % SERIES_END;
+        let mut series =
+            commit.0.wrapping_add(high_bits.wrapping_mul(HASH_MULTIPLIER)) % SERIES_END;
         while *self.0.entry(series).or_insert(first) != first {
             series = (series + 1) % SERIES_END;
         }
@@ -69,8 +74,9 @@ mod tests {
     #[test]
     fn each_file_of_each_snapshot_has_an_id_that_leads_back_to_it() {
         let commits = [7, 8, 7 + SERIES_END, u64::MAX];
-        let revisions =
-            [5, 5 + (1 << 32), (1 << 59) - 1].map(|inode| commits.map(|commit| revision(inode, commit))).concat();
+        let revisions = [5, 5 + (1 << 32), (1 << 59) - 1]
+            .map(|inode| commits.map(|commit| revision(inode, commit)))
+            .concat();
 
         let mut table = PastIds::default();
         let ids = Vec::from_iter(revisions.iter().map(|revision| table.id(*revision)));
@@ -82,7 +88,8 @@ mod tests {
     #[test]
     fn only_series_with_inodes_stay_when_there_are_too_many() {
         let mut table = PastIds::default();
-        let ids = Vec::from_iter((0..=SERIES_MAX as u64).map(|commit| table.id(revision(5, commit))));
+        let ids =
+            Vec::from_iter((0..=SERIES_MAX as u64).map(|commit| table.id(revision(5, commit))));
 
         table.trim([ids[9]].into_iter());
         assert_eq!([8, 9].map(|at| table.revision(ids[at])), [None, Some(revision(5, 9))]);

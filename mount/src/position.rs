@@ -2,7 +2,9 @@
 //!
 //! They stay valid when names are added or removed, and across mounts.
 //!
-//! An entry's *text* is its name, with a trailing slash for a directory. Listings are sorted by text. The position after an entry consists of the first three bytes of its text, followed by a hash of the whole text.
+//! An entry's *text* is its name, with a trailing slash for a directory. Listings are sorted by
+//! text. The position after an entry consists of the first three bytes of its text, followed by a
+//! hash of the whole text.
 
 use crate::limit::RECENT_POSITIONS_BYTES_MAX;
 use dfs_client::{InodeId, NameBytes};
@@ -25,8 +27,8 @@ const HASH_BITS: u32 = 39;
 ///
 /// It is above [`AFTER_DOT_DOT`], because no text starts with a zero byte.
 pub fn after(text: &[u8]) -> u64 {
-    let prefix =
-        (0..PREFIX_BYTES).fold(0, |bytes, index| bytes << 8 | u64::from(text.get(index).copied().unwrap_or(0)));
+    let prefix = (0..PREFIX_BYTES)
+        .fold(0, |bytes, index| bytes << 8 | u64::from(text.get(index).copied().unwrap_or(0)));
     let hash = Digest::of(text).0[..8].iter().fold(0, |bytes, byte| bytes << 8 | u64::from(*byte));
     (prefix << HASH_BITS) | (hash >> (64 - HASH_BITS))
 }
@@ -40,7 +42,8 @@ pub fn prefix(position: u64) -> NameBytes {
 
 /// Maps the positions in recently listed pages back to their texts.
 ///
-/// An NFS server reopens a directory for each request, and resumes at a position whose entry may have been removed by then.
+/// An NFS server reopens a directory for each request, and resumes at a position whose entry may
+/// have been removed by then.
 #[derive(Default)]
 pub struct RecentPositions {
     /// The newest page comes first.
@@ -56,7 +59,8 @@ struct ListedPage {
 
 impl ListedPage {
     fn memory_bytes(&self) -> usize {
-        self.entries.iter().map(|(_, text)| text.len() + OVERHEAD_BYTES).sum::<usize>() + OVERHEAD_BYTES
+        self.entries.iter().map(|(_, text)| text.len() + OVERHEAD_BYTES).sum::<usize>()
+            + OVERHEAD_BYTES
     }
 }
 
@@ -74,8 +78,14 @@ impl RecentPositions {
 
     /// Returns the text of the entry before a position, if it was listed recently.
     pub fn text(&self, directory: InodeId, position: u64) -> Option<NameBytes> {
-        let mut entries = self.pages.iter().filter(|page| page.directory == directory).flat_map(|page| &page.entries);
-        entries.find(|(entry_position, _)| *entry_position == position).map(|(_, text)| text.clone())
+        let mut entries = self
+            .pages
+            .iter()
+            .filter(|page| page.directory == directory)
+            .flat_map(|page| &page.entries);
+        entries
+            .find(|(entry_position, _)| *entry_position == position)
+            .map(|(_, text)| text.clone())
     }
 }
 
@@ -85,14 +95,18 @@ mod tests {
 
     #[test]
     fn a_position_is_a_positive_offset_that_tells_the_beginning_of_its_text() {
-        for (text, start) in
-            [(&b"\x01"[..], &b"\x01"[..]), (b"a/", b"a/"), (b"photos/", b"pho"), (b"\xff\xff\xff\xff", b"\xff\xff\xff")]
-        {
+        for (text, start) in [
+            (&b"\x01"[..], &b"\x01"[..]),
+            (b"a/", b"a/"),
+            (b"photos/", b"pho"),
+            (b"\xff\xff\xff\xff", b"\xff\xff\xff"),
+        ] {
             assert!((3..=i64::MAX.cast_unsigned()).contains(&after(text)));
             assert_eq!(prefix(after(text)), NameBytes::from(start));
         }
 
-        // NFS clients keep positions across an upgrade of the server. The SHA-256 of `abc` begins with ba7816bf8f.
+        // NFS clients keep positions across an upgrade of the server. The SHA-256 of `abc` begins
+        // with ba7816bf8f.
         assert_eq!(after(b"abc"), 0x61_6263 << 39 | 0xba_7816_bf8f >> 1);
     }
 

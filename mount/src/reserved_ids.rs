@@ -21,7 +21,8 @@ impl ReservedIds {
     pub async fn take(&self, client: &Client) -> Result<InodeId, Errno> {
         let mut reservation = self.0.lock().await;
 
-        // Discard ids from an older history, because a recovery cancels all reservations. The client knows the current history from the lookup that precedes each `create`.
+        // Discard ids from an older history, because a recovery cancels all reservations. The
+        // client knows the current history from the lookup that precedes each `create`.
         let history = client.history();
         let ids = match reservation.take() {
             Some(rest) if !rest.ids.is_empty() && rest.history == history => rest.ids,

@@ -32,7 +32,11 @@ impl MountSession {
     }
 
     /// Returns the session, and opens one if there is none.
-    pub async fn get_or_open(&self, client: &Client, settings: &MountSettings) -> Result<Arc<Session>, Errno> {
+    pub async fn get_or_open(
+        &self,
+        client: &Client,
+        settings: &MountSettings,
+    ) -> Result<Arc<Session>, Errno> {
         let _opening = self.opening.lock().await;
         if let Some(session) = self.current() {
             return Ok(session);

@@ -1,8 +1,11 @@
 //! Detects fatal signals for programs that are blocked in a request to the mount.
 //!
-//! A blocked program cannot exit until it gets a reply, so even SIGKILL would have to wait for the request's timeout.
+//! A blocked program cannot exit until it gets a reply, so even SIGKILL would have to wait for the
+//! request's timeout.
 //!
-//! As in NFS, a signal that has a handler interrupts only waits for locks. Otherwise programs would repeat appends, or get SIGBUS in a mapping. The mount polls `/proc`, because FUSE's interrupt requests do not name the signal, and are sent only for the first one.
+//! As in NFS, a signal that has a handler interrupts only waits for locks. Otherwise programs would
+//! repeat appends, or get SIGBUS in a mapping. The mount polls `/proc`, because FUSE's interrupt
+//! requests do not name the signal, and are sent only for the first one.
 
 use libc::{SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG, SIGWINCH};
 use std::time::Duration;
@@ -27,7 +30,10 @@ pub async fn pending(thread: u32) {
 /// Returns true if a thread's status shows a pending fatal signal: proc_pid_status(5).
 fn is_pending(status: &str) -> bool {
     let mask = |name| {
-        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix(name)?.trim(), 16).ok()).unwrap_or(0)
+        status
+            .lines()
+            .find_map(|line| u64::from_str_radix(line.strip_prefix(name)?.trim(), 16).ok())
+            .unwrap_or(0)
     };
 
     let pending_signals = mask("SigPnd:") | mask("ShdPnd:");

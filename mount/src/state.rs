@@ -1,8 +1,10 @@
-//! The cached state of one file or directory, and the rules for applying the cluster's replies to it.
+//! The cached state of one file or directory, and the rules for applying the cluster's replies to
+//! it.
 //!
-//! [`InodeState`] consists of parts with one job each. A part's fields are private to its file, which also has the
-//! events and decisions that mainly concern that part. Other modules can read some parts, but change them only through
-//! the methods of [`InodeState`]. One mutex guards all parts, so each event is atomic.
+//! [`InodeState`] consists of parts with one job each. A part's fields are private to its file,
+//! which also has the events and decisions that mainly concern that part. Other modules can read
+//! some parts, but change them only through the methods of [`InodeState`]. One mutex guards all
+//! parts, so each event is atomic.
 //!
 //! Deliberately absent: requests, waits and clocks. The time is always an argument.
 
@@ -75,7 +77,12 @@ pub struct InodeState {
 }
 
 impl InodeState {
-    pub fn new(id: InodeId, lifecycle: Lifecycle, attributes: FileAttributes, now: Instant) -> InodeState {
+    pub fn new(
+        id: InodeId,
+        lifecycle: Lifecycle,
+        attributes: FileAttributes,
+        now: Instant,
+    ) -> InodeState {
         InodeState {
             id,
             is_id_reserved: true,
@@ -96,7 +103,9 @@ impl InodeState {
     /// Builds the state for an entry that was requested from the cluster at `asked_at`.
     pub fn found(entry: &ListEntry, asked_at: Instant) -> InodeState {
         let (lifecycle, attributes) = match entry {
-            ListEntry::File(info) => (Lifecycle::Stored(FileRevision::new(info.clone())), info.attributes),
+            ListEntry::File(info) => {
+                (Lifecycle::Stored(FileRevision::new(info.clone())), info.attributes)
+            }
             ListEntry::Directory(info) => (Lifecycle::Directory, info.attributes),
         };
 
@@ -192,20 +201,25 @@ impl InodeState {
 
     /// Returns true if a recent listing may answer a lookup of this inode.
     ///
-    /// Only closed regular files with one name qualify. The kernel opens special files and follows symbolic links without another request, so the mount could not verify the guess. A request for an open file may come through a descriptor, and not through the name.
+    /// Only closed regular files with one name qualify. The kernel opens special files and follows
+    /// symbolic links without another request, so the mount could not verify the guess. A request
+    /// for an open file may come through a descriptor, and not through the name.
     pub fn can_be_guessed(&self, now: Instant) -> bool {
-        let is_plain = self.file().is_some() && self.attributes.is_regular() && self.links.count() == 1;
+        let is_plain =
+            self.file().is_some() && self.attributes.is_regular() && self.links.count() == 1;
         is_plain && !self.handles.is_open() && !self.needs_refresh(now)
     }
 
     /// Applies the reply to a request for this inode that was sent at `asked_at`.
     ///
-    /// The reply's revision replaces the cached one even if it is older, which happens after a cluster recovery.
+    /// The reply's revision replaces the cached one even if it is older, which happens after a
+    /// cluster recovery.
     pub fn handle_found(&mut self, entry: Option<&ListEntry>, asked_at: Instant) -> Validity {
         let is_about_this_file = match self.lifecycle.naming() {
             Naming::Cluster => true,
             Naming::Pending(_) => false,
-            // The cluster may have the file after all: a commit that reported failure may have succeeded.
+            // The cluster may have the file after all: a commit that reported failure may have
+            // succeeded.
             Naming::Absent => entry.is_some(),
         };
         if self.freshness.is_newer_than(asked_at) || !is_about_this_file {
@@ -252,7 +266,8 @@ impl InodeState {
 
     /// Adopts an entry's attributes and content.
     ///
-    /// If the pending changes are based on a different revision, keeps the cached content and returns false.
+    /// If the pending changes are based on a different revision, keeps the cached content and
+    /// returns false.
     fn adopt_entry(&mut self, entry: &ListEntry) -> bool {
         match entry {
             ListEntry::Directory(info) => {

@@ -1,8 +1,9 @@
-//! Bounds the memory of the uploads and downloads in flight. A transfer holds a permit for as long as it runs.
+//! Bounds the memory of the uploads and downloads in flight. A transfer holds a permit for as long
+//! as it runs.
 
 use crate::limit::{
-    PARALLEL, PARALLEL_IN_ORDER, READ_AHEAD_BYTES_MAX, REQUESTS_BYTES_MAX, STORING_BYTES_MAX, STREAM_CHUNKS_MAX,
-    chunks_in_memory,
+    PARALLEL, PARALLEL_IN_ORDER, READ_AHEAD_BYTES_MAX, REQUESTS_BYTES_MAX, STORING_BYTES_MAX,
+    STREAM_CHUNKS_MAX, chunks_in_memory,
 };
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_DEFAULT};
 use std::sync::Arc;
@@ -44,7 +45,9 @@ impl TransferMemory {
 
         match self.upload_bytes.try_acquire_many(cost(PARALLEL)) {
             Ok(permit) => UploadMemory { parallel: PARALLEL, permit },
-            Err(_) => UploadMemory { parallel: 1, permit: acquire(&self.upload_bytes, cost(1)).await },
+            Err(_) => {
+                UploadMemory { parallel: 1, permit: acquire(&self.upload_bytes, cost(1)).await }
+            }
         }
     }
 

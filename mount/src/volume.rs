@@ -1,10 +1,11 @@
 //! The mounted directory tree, and the state that all operations share.
 //!
-//! [`Volume`] puts the steps of each operation in order: requests, waits and events. The state and its rules belong to
-//! the types of its fields, and to each inode's [`InodeState`](crate::state::InodeState).
+//! [`Volume`] puts the steps of each operation in order: requests, waits and events. The state and
+//! its rules belong to the types of its fields, and to each inode's
+//! [`InodeState`](crate::state::InodeState).
 //!
-//! All tasks run on one thread, so what they do between two waits is atomic. A task locks one inode at a time.
-//! A signal can cancel an operation at any wait.
+//! All tasks run on one thread, so what they do between two waits is atomic. A task locks one inode
+//! at a time. A signal can cancel an operation at any wait.
 
 mod attribute;
 mod commit;
@@ -96,7 +97,11 @@ pub struct Volume {
 
 impl Volume {
     /// Looks up the directory to mount, and creates the mount's state.
-    pub async fn new(world: &World, client: Client, settings: MountSettings) -> Result<Arc<Volume>, MountError> {
+    pub async fn new(
+        world: &World,
+        client: Client,
+        settings: MountSettings,
+    ) -> Result<Arc<Volume>, MountError> {
         client.admin().who_leads().await?;
 
         let target = settings.prefix.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into);
@@ -108,26 +113,40 @@ impl Volume {
         let entry = match (entry, &settings.prefix) {
             // Make an implied directory explicit. Otherwise it would disappear with its last file.
             (Some(ListEntry::Directory(directory)), _) if !directory.is_kept && can_change => {
-                client.tree().set_attributes(FileTarget::Inode(directory.inode), Default::default(), None).await?
+                client
+                    .tree()
+                    .set_attributes(FileTarget::Inode(directory.inode), Default::default(), None)
+                    .await?
             }
             (Some(entry @ ListEntry::Directory(_)), _) => entry,
             (_, Some(prefix)) => return Err(MountError::NoPrefix(prefix.clone())),
             (_, None) => return Err(ClientError::NotFound { target }.into()),
         };
 
-        let stored_owner =
-            if settings.is_personal { client.users().who_am_i().await?.user.settings.owner } else { None };
+        let stored_owner = if settings.is_personal {
+            client.users().who_am_i().await?.user.settings.owner
+        } else {
+            None
+        };
 
         let mut past_ids = PastIds::default();
         let mut inodes = InodeCache::new(settings.inode_cache_bytes);
         let root_id = entry.in_snapshot().map_or(entry.inode(), |revision| past_ids.id(revision));
         let live = LiveInodes::new(root_id, past_ids);
         let root = live.get_or_create(&entry, asked_at);
-        root.state.lock().handle_rules(&FoundEntry { entry: None, rights, is_sealed, is_read_only });
+        root.state.lock().handle_rules(&FoundEntry {
+            entry: None,
+            rights,
+            is_sealed,
+            is_read_only,
+        });
         inodes.remember(&root, 1);
 
         let ownership = Ownership::of_process(settings.is_personal, stored_owner);
-        let buffer = WriteBuffer::new(world.scope.worker(TaskName::Spill), settings.temporary_directory.clone());
+        let buffer = WriteBuffer::new(
+            world.scope.worker(TaskName::Spill),
+            settings.temporary_directory.clone(),
+        );
         Ok(Arc::new(Volume {
             world: world.clone(),
             settings,
@@ -235,7 +254,8 @@ impl Volume {
     ///
     /// A mapping reads cached pages without any request, so nothing else would refresh it.
     async fn invalidate_pages(self: Arc<Self>) -> Infallible {
-        // Use one job per file, because an invalidation blocks while that file has stalled reads or writes.
+        // Use one job per file, because an invalidation blocks while that file has stalled reads or
+        // writes.
         let mut jobs = FuturesUnordered::new();
         let volume = &*self;
 

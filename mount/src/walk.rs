@@ -1,8 +1,12 @@
 //! Decides which lookups a listing may answer, and which lookups the kernel must repeat.
 //!
-//! The kernel does not cache file names, so each use of a name costs a request to the cluster. That is too slow for a thread that *walks* a directory: it has the directory open, like `ls -l` and `du`, or it removes one file after another.
+//! The kernel does not cache file names, so each use of a name costs a request to the cluster. That
+//! is too slow for a thread that *walks* a directory: it has the directory open, like `ls -l` and
+//! `du`, or it removes one file after another.
 //!
-//! So the thread's first two lookups of each listed name get a *guess*: the inode from the listing. Only stat(2) and reads of extended attributes trust a guess. Removals and renames make the cluster verify the inode, and all other requests verify the name first.
+//! So the thread's first two lookups of each listed name get a *guess*: the inode from the listing.
+//! Only stat(2) and reads of extended attributes trust a guess. Removals and renames make the
+//! cluster verify the inode, and all other requests verify the name first.
 
 use crate::limit::{CACHE_TIME, REMOVALS_PER_LISTING, THREADS_MAX};
 use crate::names::EntryName;
@@ -84,7 +88,12 @@ impl WalkTable {
     }
 
     /// Returns the thread's walk if the current lookup should prefetch the following names.
-    pub fn poll_listing(&mut self, thread: u32, directory: InodeId, now: Instant) -> Option<Arc<Walk>> {
+    pub fn poll_listing(
+        &mut self,
+        thread: u32,
+        directory: InodeId,
+        now: Instant,
+    ) -> Option<Arc<Walk>> {
         let run = self.0.get_mut(&thread)?.run.as_mut()?;
 
         let is_expired = run.listed_at.is_some_and(|time| now >= time + CACHE_TIME);
@@ -105,7 +114,10 @@ impl WalkTable {
 
     /// Returns true if the last guess of a thread was for this name, and no request has checked it.
     pub fn has_guess(&self, thread: u32, name: &EntryName) -> bool {
-        self.0.get(&thread).and_then(|walker| walker.guess.as_ref()).is_some_and(|guess| guess.name == *name)
+        self.0
+            .get(&thread)
+            .and_then(|walker| walker.guess.as_ref())
+            .is_some_and(|guess| guess.name == *name)
     }
 
     /// Takes a thread's guess if it is for this inode, and returns the name to verify.
@@ -122,12 +134,21 @@ impl WalkTable {
 
     /// Handles a lookup's result. Returns true if the kernel must retry the system call.
     ///
-    /// The call may be a rename that another machine has just made too. If the old name was guessed or cached, the kernel would see one inode under both names, and report success without sending the rename. The retry looks up both names again.
-    pub fn handle_found(&mut self, thread: u32, name: &EntryName, result: Option<FoundName>, now: Instant) -> bool {
+    /// The call may be a rename that another machine has just made too. If the old name was guessed
+    /// or cached, the kernel would see one inode under both names, and report success without
+    /// sending the rename. The retry looks up both names again.
+    pub fn handle_found(
+        &mut self,
+        thread: u32,
+        name: &EntryName,
+        result: Option<FoundName>,
+        now: Instant,
+    ) -> bool {
         if let Some(walker) = self.0.get_mut(&thread) {
             walker.guess.take_if(|guess| guess.name == *name);
 
-            // Assume that the retried system call is over once a name is missing, or after the cache time.
+            // Assume that the retried system call is over once a name is missing, or after the
+            // cache time.
             walker.retried_at.take_if(|time| result.is_none() || now >= *time + CACHE_TIME);
         }
 
@@ -174,7 +195,9 @@ impl WalkTable {
         }
 
         let new_walker = Walker { guess: None, run: None, retried_at: None, used_at: now };
-        self.0.entry(thread).or_insert(Walker { used_at: now, ..existing_walker.unwrap_or(new_walker) })
+        self.0
+            .entry(thread)
+            .or_insert(Walker { used_at: now, ..existing_walker.unwrap_or(new_walker) })
     }
 }
 
@@ -214,11 +237,14 @@ mod tests {
     fn a_call_is_repeated_once_if_a_guessed_file_has_another_name() {
         let mut table = WalkTable::default();
         let now = Instant::now();
-        let found = |is_replaced| Some(FoundName { inode: MOVED, is_replaced, has_cached_name: false });
+        let found =
+            |is_replaced| Some(FoundName { inode: MOVED, is_replaced, has_cached_name: false });
 
         table.handle_guess(7, name("old"), MOVED, now);
-        let repeats = [(8, false), (7, true), (7, false), (7, false)]
-            .map(|(thread, is_replaced)| table.handle_found(thread, &name("new"), found(is_replaced), now));
+        let repeats =
+            [(8, false), (7, true), (7, false), (7, false)].map(|(thread, is_replaced)| {
+                table.handle_found(thread, &name("new"), found(is_replaced), now)
+            });
         assert_eq!(repeats, [false, false, true, false]);
 
         table.handle_guess(7, name("old"), MOVED, now);
@@ -232,7 +258,11 @@ mod tests {
         let now = Instant::now();
 
         let repeats = [true, true, false, true].map(|exists| {
-            let found = exists.then_some(FoundName { inode: MOVED, is_replaced: false, has_cached_name: true });
+            let found = exists.then_some(FoundName {
+                inode: MOVED,
+                is_replaced: false,
+                has_cached_name: true,
+            });
             table.handle_found(7, &name("new"), found, now)
         });
         assert_eq!(repeats, [true, false, false, true]);

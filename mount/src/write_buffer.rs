@@ -61,17 +61,28 @@ impl WriteBuffer {
 
     /// Returns the bytes of a write request, from memory or from their temporary file.
     pub async fn load(&self, bytes: WrittenBytes) -> Result<Vec<u8>, Errno> {
-        let outcome =
-            if bytes.is_parked() { self.spill_worker.run(|| bytes.load()).await.map_err(errno)? } else { bytes.load() };
+        let outcome = if bytes.is_parked() {
+            self.spill_worker.run(|| bytes.load()).await.map_err(errno)?
+        } else {
+            bytes.load()
+        };
         outcome.map_err(temporary_file_errno)
     }
 
     /// Buffers a write at `offset` in memory or in a temporary file, and returns its location.
-    pub async fn keep(&self, inode: &Inode, offset: u64, bytes: WrittenBytes) -> Result<DirtyBytes, Errno> {
+    pub async fn keep(
+        &self,
+        inode: &Inode,
+        offset: u64,
+        bytes: WrittenBytes,
+    ) -> Result<DirtyBytes, Errno> {
         let cost = (bytes.len() + WRITE_OVERHEAD_BYTES) as u32;
         if let Ok(memory) = Arc::clone(&self.dirty_memory).try_acquire_many_owned(cost) {
             let bytes = self.load(bytes).await?;
-            return Ok(DirtyBytes::Memory(offset, Bytes::from_owner(CountedBytes { bytes, _memory: memory })));
+            return Ok(DirtyBytes::Memory(
+                offset,
+                Bytes::from_owner(CountedBytes { bytes, _memory: memory }),
+            ));
         }
 
         let spill = inode.state.lock().begin_spill(bytes.len() as u64);
@@ -84,18 +95,23 @@ impl WriteBuffer {
             file.write_all_at(&bytes.load()?, offset).map(|()| file)
         };
 
-        let file = self.spill_worker.run(write).await.map_err(errno)?.map_err(temporary_file_errno)?;
+        let file =
+            self.spill_worker.run(write).await.map_err(errno)?.map_err(temporary_file_errno)?;
         inode.state.lock().handle_spilled(file);
         Ok(DirtyBytes::Spilled)
     }
 
     /// Starts to read ranges of a file as it is now, with its pending changes.
     pub fn source(&self, client: &Client, state: &InodeState, spans: &[FileSpan]) -> PartSource {
-        let parts: Vec<_> = spans.iter().flat_map(|span| state.pending().dirty().parts(*span)).collect();
+        let parts: Vec<_> =
+            spans.iter().flat_map(|span| state.pending().dirty().parts(*span)).collect();
         PartSource {
             base: state.base().and_then(|base| BaseReader::start(client, base, &parts)),
             parts: parts.into(),
-            spill: state.pending().spill().map(|file| SpillReader { file, worker: self.spill_worker.clone() }),
+            spill: state
+                .pending()
+                .spill()
+                .map(|file| SpillReader { file, worker: self.spill_worker.clone() }),
             writes: None,
         }
     }

@@ -32,7 +32,8 @@ impl WrittenBytes {
             return WrittenBytes(Place::Memory { bytes: bytes.to_vec(), _permit: Some(permit) });
         }
 
-        let file = tempfile::tempfile_in(directory).and_then(|mut file| file.write_all(bytes).map(|()| file));
+        let file = tempfile::tempfile_in(directory)
+            .and_then(|mut file| file.write_all(bytes).map(|()| file));
         WrittenBytes(Place::Parked { file, length: bytes.len() })
     }
 

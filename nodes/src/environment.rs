@@ -36,7 +36,8 @@ pub struct Environment {
 /// The resources that exist only on a real machine, not in a simulation.
 #[derive(Clone)]
 pub struct Machine {
-    /// The TCP socket on which Prometheus reads the node's metrics. Absent if metrics are turned off.
+    /// The TCP socket on which Prometheus reads the node's metrics. Absent if metrics are turned
+    /// off.
     pub metrics: Option<Arc<TcpListener>>,
 }
 
@@ -59,7 +60,8 @@ pub enum EnvironmentError {
     },
     /// The TCP address on which Prometheus should read the metrics cannot be used.
     #[error(
-        "cannot listen on {address} (TCP) for metrics: {source}; set \"metrics_listen\" to another address, or off"
+        "cannot listen on {address} (TCP) for metrics: {source}; set \"metrics_listen\" to \
+         another address, or off"
     )]
     Metrics {
         /// The TCP address that cannot be used.
@@ -70,7 +72,9 @@ pub enum EnvironmentError {
 }
 
 /// Opens the TCP socket for Prometheus. Returns `None` if the node serves no metrics.
-fn listen_for_metrics(settings: &NodeSettings) -> Result<Option<Arc<TcpListener>>, EnvironmentError> {
+fn listen_for_metrics(
+    settings: &NodeSettings,
+) -> Result<Option<Arc<TcpListener>>, EnvironmentError> {
     let bind = |address: SocketAddr| -> io::Result<Arc<TcpListener>> {
         let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
@@ -104,9 +108,12 @@ impl Environment {
     /// Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// Fails if the certificates cannot be read or belong to another node, if the data directory cannot be created, or
-    /// if the configured address for metrics cannot be used.
-    pub fn production(settings: &NodeSettings, build: Build) -> Result<Environment, EnvironmentError> {
+    /// Fails if the certificates cannot be read or belong to another node, if the data directory
+    /// cannot be created, or if the configured address for metrics cannot be used.
+    pub fn production(
+        settings: &NodeSettings,
+        build: Build,
+    ) -> Result<Environment, EnvironmentError> {
         let identity = Identity::load(&settings.ca, &settings.certificate, &settings.key)?;
         settings.check_identity(identity.peer().role, &identity.peer().name)?;
 
@@ -117,7 +124,9 @@ impl Environment {
             world: World::production(&settings.name().to_string()),
             identity,
             disk: Arc::new(disk),
-            stores: Arc::new(FjallStores::new(&settings.data.join("stores")).with_cache(settings.cache)),
+            stores: Arc::new(
+                FjallStores::new(&settings.data.join("stores")).with_cache(settings.cache),
+            ),
             build,
             machine: Some(Machine { metrics: listen_for_metrics(settings)? }),
         })

@@ -32,7 +32,8 @@ pub enum NodeFault {
 
 impl NodeFault {
     /// All faults.
-    pub const ALL: [NodeFault; 3] = [NodeFault::FullDisk, NodeFault::SlowDisk, NodeFault::Partition];
+    pub const ALL: [NodeFault; 3] =
+        [NodeFault::FullDisk, NodeFault::SlowDisk, NodeFault::Partition];
 }
 
 /// Turns a node's faults on and off. At most one fault is active at a time.
@@ -64,7 +65,10 @@ impl FaultSwitch {
     }
 
     /// Blocks the thread for [`DELAY`] if the slow-disk fault is active.
-    #[allow(clippy::disallowed_methods, reason = "a slow disk blocks its thread; the simulator has its own")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "a slow disk blocks its thread; the simulator has its own"
+    )]
     fn delay(&self) {
         if self.is(NodeFault::SlowDisk) {
             std::thread::sleep(DELAY);
@@ -86,7 +90,11 @@ impl Disk for Faulty<dyn Disk> {
 
     fn space(&self) -> io::Result<DiskSpace> {
         let space = self.real.space()?;
-        Ok(if self.switch.is(NodeFault::FullDisk) { DiskSpace { available_bytes: 0, ..space } } else { space })
+        Ok(if self.switch.is(NodeFault::FullDisk) {
+            DiskSpace { available_bytes: 0, ..space }
+        } else {
+            space
+        })
     }
 
     fn file_system(&self) -> Option<u64> {
@@ -142,7 +150,11 @@ impl DiskFile for Faulty<dyn DiskFile> {
     }
 
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
-        if self.switch.is(NodeFault::FullDisk) { Err(Errno::NOSPC.into()) } else { self.real.allocate(offset, length) }
+        if self.switch.is(NodeFault::FullDisk) {
+            Err(Errno::NOSPC.into())
+        } else {
+            self.real.allocate(offset, length)
+        }
     }
 
     fn write_at(&self, offset: u64, pieces: &[IoSlice<'_>]) -> io::Result<()> {

@@ -6,7 +6,9 @@ use crate::settings::{GatewaySettings, SettingsError};
 use dfs_core::task::TaskName;
 use dfs_gateway::{DescribeActors, Gateway, MetricsServer, TlsCertificate, TlsError};
 use dfs_supervision::slot::ActorSlot;
-use dfs_supervision::supervisor::{Child, GaveUp, Intensity, Strategy, Supervisor, Tree, TreeStatus};
+use dfs_supervision::supervisor::{
+    Child, GaveUp, Intensity, Strategy, Supervisor, Tree, TreeStatus,
+};
 use dfs_transport::identity::{Identity, IdentityError};
 use dfs_transport::world::World;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -59,23 +61,32 @@ impl GatewayNode {
     ///
     /// # Errors
     /// A certificate or an address cannot be used.
-    pub async fn start(world: &World, settings: &GatewaySettings) -> Result<GatewayNode, GatewayError> {
+    pub async fn start(
+        world: &World,
+        settings: &GatewaySettings,
+    ) -> Result<GatewayNode, GatewayError> {
         let identity = load_identity(settings)?;
         settings.check_identity(identity.peer().role, &identity.peer().name)?;
         let tls = settings.tls.clone().map(TlsCertificate::load).transpose()?;
         raise_open_file_limit(settings.options.connections_max);
 
-        // Check that the address is free. The servers bind it with `SO_REUSEPORT`, so a second gateway would silently get half of the connections.
-        let probe = TcpListener::bind(settings.listen).await.and_then(|listener| listener.local_addr());
-        let address = probe.map_err(|cause| GatewayError::Listen { address: settings.listen, cause })?;
+        // Check that the address is free. The servers bind it with `SO_REUSEPORT`, so a second
+        // gateway would silently get half of the connections.
+        let probe =
+            TcpListener::bind(settings.listen).await.and_then(|listener| listener.local_addr());
+        let address =
+            probe.map_err(|cause| GatewayError::Listen { address: settings.listen, cause })?;
 
         let metrics_listener = match settings.metrics_listen {
-            Some(address) => {
-                Some(TcpListener::bind(address).await.map_err(|cause| GatewayError::Listen { address, cause })?)
-            }
+            Some(address) => Some(
+                TcpListener::bind(address)
+                    .await
+                    .map_err(|cause| GatewayError::Listen { address, cause })?,
+            ),
             None => None,
         };
-        let metrics_address = metrics_listener.as_ref().and_then(|listener| listener.local_addr().ok());
+        let metrics_address =
+            metrics_listener.as_ref().and_then(|listener| listener.local_addr().ok());
 
         let stopping = watch::Sender::new(false);
         let server = ServerArguments {
@@ -89,10 +100,18 @@ impl GatewayNode {
         let status = Arc::new(TreeStatus::default());
 
         // No actor needs another one, so each restarts alone.
-        let mut children: Vec<_> = (1..=threads).map(|number| s3_server(world, number, server.clone())).collect();
+        let mut children: Vec<_> =
+            (1..=threads).map(|number| s3_server(world, number, server.clone())).collect();
         children.extend(server.tls.clone().map(certificate_reloader));
-        children.extend(metrics_listener.map(|listener| metrics(listener, server.gateway, status.clone())));
-        let tree = Tree { name: "gateway", strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children };
+        children.extend(
+            metrics_listener.map(|listener| metrics(listener, server.gateway, status.clone())),
+        );
+        let tree = Tree {
+            name: "gateway",
+            strategy: Strategy::OneForOne,
+            intensity: Intensity::DEFAULT,
+            children,
+        };
         let supervisor = Supervisor::start(&world.scope, tree, status).await?;
 
         tracing::info!(%address, https = server.tls.is_some(), threads, "serving S3");
@@ -134,7 +153,9 @@ fn s3_server(world: &World, number: usize, arguments: ServerArguments) -> Child 
 
 /// Defines the task that reloads the HTTPS certificate from its files.
 fn certificate_reloader(tls: Arc<TlsCertificate>) -> Child {
-    Child::task("CertificateReloader", TaskName::HttpsReload, move |scope| tls.clone().reload(scope))
+    Child::task("CertificateReloader", TaskName::HttpsReload, move |scope| {
+        tls.clone().reload(scope)
+    })
 }
 
 /// Defines the task that serves the gateway's metrics on `listener`.
@@ -163,6 +184,10 @@ fn raise_open_file_limit(connections: u32) {
     if let Some(files) = getrlimit(Resource::Nofile).current
         && files <= u64::from(connections)
     {
-        tracing::warn!(files, connections, "the process may open fewer files than max_connections; raise LimitNOFILE");
+        tracing::warn!(
+            files,
+            connections,
+            "the process may open fewer files than max_connections; raise LimitNOFILE"
+        );
     }
 }

@@ -1,9 +1,10 @@
 //! Builds and runs complete nodes: their settings, their actors and their supervision trees.
 //!
-//! [`start`] is the only way to create a metadata or storage node. Production, tests and simulation call it with different
-//! [`Environment`]s. An S3 gateway has no disk; [`GatewayNode`] runs one.
+//! [`start`] is the only way to create a metadata or storage node. Production, tests and simulation
+//! call it with different [`Environment`]s. An S3 gateway has no disk; [`GatewayNode`] runs one.
 //!
-//! Algorithms are in other crates. The program that calls [`start`] handles signals and reads the settings file.
+//! Algorithms are in other crates. The program that calls [`start`] handles signals and reads the
+//! settings file.
 
 pub mod environment;
 pub mod fault;
@@ -21,7 +22,9 @@ pub use dfs_engine::audit::AUDIT_TARGET;
 pub use dfs_engine::disk::buffer::DiskBuffer;
 pub use dfs_engine::disk::directory::DirectoryDisk;
 pub use dfs_engine::disk::{Disk, DiskFile};
-pub use dfs_engine::raft::{InitialiseError, RaftOpenError, RecoveredState, RecoveryError, RecoverySource};
+pub use dfs_engine::raft::{
+    InitialiseError, RaftOpenError, RecoveredState, RecoveryError, RecoverySource,
+};
 pub use dfs_gateway::ACCESS_TARGET;
 pub use environment::{Environment, EnvironmentError, Machine};
 pub use gateway::{GatewayError, GatewayNode};

@@ -23,7 +23,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 /// Starts logging with the given level and format, and with an audit log if there is a path.
 ///
-/// Repeated lines are suppressed. The caller must run [`Repeats::report`], which logs how many there were.
+/// Repeated lines are suppressed. The caller must run [`Repeats::report`], which logs how many
+/// there were.
 ///
 /// # Errors
 /// The audit log cannot be written, or this process has already started logging.
@@ -37,7 +38,8 @@ pub fn start(
     let audit_level = if audit.is_some() { "info" } else { "off" };
 
     // Silence the `s3s` library: it logs signatures, and logs each refused request as an error.
-    let filter = EnvFilter::new(format!("{},{AUDIT_TARGET}={audit_level},s3s=off", directives(level)));
+    let filter =
+        EnvFilter::new(format!("{},{AUDIT_TARGET}={audit_level},s3s=off", directives(level)));
     // Audit events go only to their file, not to standard error.
     let writer = std::io::stderr.with_filter(|event| event.target() != AUDIT_TARGET);
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
@@ -47,7 +49,12 @@ pub fn start(
     let outcome = match format {
         LogFormat::Text => subscriber
             .with_ansi(false)
-            .map_event_format(|inner| WithNodeName { opening: format!("{node} "), replaces: "", has_priority, inner })
+            .map_event_format(|inner| WithNodeName {
+                opening: format!("{node} "),
+                replaces: "",
+                has_priority,
+                inner,
+            })
             .finish()
             .with(repeats.clone())
             .with(audit)
@@ -66,7 +73,8 @@ pub fn start(
             .with(audit)
             .try_init(),
     };
-    outcome.map_err(|error| Failure::new(FailureKind::Other, format_args!("cannot log: {error}")))?;
+    outcome
+        .map_err(|error| Failure::new(FailureKind::Other, format_args!("cannot log: {error}")))?;
 
     // Log panics as events, so that programs that parse the log see them.
     std::panic::set_hook(Box::new(|panic| {
@@ -80,13 +88,18 @@ pub fn start(
 
 /// Converts the `log_level` setting to directives for an [`EnvFilter`].
 ///
-/// Unless the setting names `openraft`, that library is limited to warnings, because its many `info` events do not help operators.
+/// Unless the setting names `openraft`, that library is limited to warnings, because its many
+/// `info` events do not help operators.
 fn directives(filter: &LogFilter) -> String {
     let text = filter.as_str();
     let mut global_levels = text.split(',').filter(|directive| !directive.contains('='));
     let is_verbose = global_levels.any(|level| matches!(level, "info" | "debug" | "trace"));
 
-    if is_verbose && !text.contains("openraft") { format!("{text},openraft=warn") } else { text.to_owned() }
+    if is_verbose && !text.contains("openraft") {
+        format!("{text},openraft=warn")
+    } else {
+        text.to_owned()
+    }
 }
 
 /// Returns the prefix for each line of a fatal error message.
@@ -98,7 +111,8 @@ pub fn error_prefix() -> &'static str {
 
 /// Returns true if standard error goes to the journal; see `$JOURNAL_STREAM` in systemd.exec(5).
 fn is_journal() -> bool {
-    let stream = rustix::fs::fstat(std::io::stderr()).map(|stat| format!("{}:{}", stat.st_dev, stat.st_ino));
+    let stream =
+        rustix::fs::fstat(std::io::stderr()).map(|stat| format!("{}:{}", stat.st_dev, stat.st_ino));
     stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
 }
 
@@ -119,7 +133,12 @@ where
     N: for<'a> FormatFields<'a> + 'static,
     F: FormatEvent<S, N>,
 {
-    fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
         let mut line = String::new();
         self.inner.format_event(context, Writer::new(&mut line), event)?;
 
@@ -146,7 +165,10 @@ mod tests {
         let directives_for = |text: &str| directives(&LogFilter::parse(text).unwrap());
 
         assert_eq!(directives_for("info"), "info,openraft=warn");
-        assert_eq!(directives_for("debug,dfs_actors=trace"), "debug,dfs_actors=trace,openraft=warn");
+        assert_eq!(
+            directives_for("debug,dfs_actors=trace"),
+            "debug,dfs_actors=trace,openraft=warn"
+        );
         assert_eq!(directives_for("error"), "error");
         assert_eq!(directives_for("info,openraft=debug"), "info,openraft=debug");
         assert_eq!(directives_for("dfs_actors=debug"), "dfs_actors=debug");

@@ -1,8 +1,8 @@
 //! All metrics of a node, for Prometheus.
 //!
-//! The code that does the work updates the counters. This module reads them when Prometheus requests the metrics. Names
-//! and units follow Prometheus' conventions: base units, and `_total` for counters. There is no global registry, so
-//! several nodes can run in one process.
+//! The code that does the work updates the counters. This module reads them when Prometheus
+//! requests the metrics. Names and units follow Prometheus' conventions: base units, and `_total`
+//! for counters. There is no global registry, so several nodes can run in one process.
 
 mod quota;
 mod set;
@@ -54,7 +54,8 @@ impl NodeParts {
             }
             RoleParts::Storage(heartbeat, _) => {
                 add_store_metrics(&mut metrics, &heartbeat.node);
-                let help = "Chunks from before a recovery of the metadata, which does not know them.";
+                let help =
+                    "Chunks from before a recovery of the metadata, which does not know them.";
                 metrics.gauge("dfs_unknown_chunks", help, heartbeat.scrub.unknown_chunks().chunks);
                 add_transfer_metrics(&mut metrics, *heartbeat.node.traffic.lock());
                 add_heartbeat_metrics(&mut metrics, &heartbeat.meter);
@@ -75,15 +76,29 @@ impl NodeParts {
         metrics.family(Gauge, "dfs_node_info", "The identity of the node.").add(&labels, true);
 
         metrics.gauge("dfs_ready", "1 if the node serves requests.", node.ready);
-        metrics.gauge("dfs_uptime_seconds", "Time since the start of the node.", Duration::from_millis(node.uptime_ms));
+        metrics.gauge(
+            "dfs_uptime_seconds",
+            "Time since the start of the node.",
+            Duration::from_millis(node.uptime_ms),
+        );
 
         let restarts = node.actors.iter().map(|actor| (&actor.name, actor.restarts));
-        metrics.labelled(Counter, "dfs_actor_restarts_total", "Restarts of failed actors.", "actor", restarts);
+        metrics.labelled(
+            Counter,
+            "dfs_actor_restarts_total",
+            "Restarts of failed actors.",
+            "actor",
+            restarts,
+        );
         let actor_states = node.actors.iter().map(|actor| (&actor.name, actor.running));
         metrics.labelled(Gauge, "dfs_actor_running", "1 if the actor runs.", "actor", actor_states);
 
         let request_panics = self.world.scope.task_statistics().request_panics;
-        metrics.counter("dfs_request_panics_total", "Requests that failed because of a bug.", request_panics);
+        metrics.counter(
+            "dfs_request_panics_total",
+            "Requests that failed because of a bug.",
+            request_panics,
+        );
 
         if let Some(process) = node.process {
             metrics.counter(
@@ -91,8 +106,16 @@ impl NodeParts {
                 "CPU time of the process.",
                 Duration::from_millis(process.cpu_ms),
             );
-            metrics.gauge("process_resident_memory_bytes", "Resident memory.", process.resident_bytes);
-            metrics.gauge("process_resident_memory_peak_bytes", "Peak resident memory.", process.resident_peak_bytes);
+            metrics.gauge(
+                "process_resident_memory_bytes",
+                "Resident memory.",
+                process.resident_bytes,
+            );
+            metrics.gauge(
+                "process_resident_memory_peak_bytes",
+                "Peak resident memory.",
+                process.resident_peak_bytes,
+            );
         }
     }
 
@@ -102,8 +125,11 @@ impl NodeParts {
         let family = metrics.family(Counter, "dfs_requests_total", "Finished requests by outcome.");
         for method in &methods {
             for (outcome, count) in method.outcomes {
-                let labels =
-                    [("service", method.service.name()), ("method", method.method), ("outcome", outcome.name())];
+                let labels = [
+                    ("service", method.service.name()),
+                    ("method", method.method),
+                    ("outcome", outcome.name()),
+                ];
                 family.add(&labels, count);
             }
         }
@@ -118,12 +144,20 @@ impl NodeParts {
             family.add(&labels, method.durations.clone());
         }
 
-        let family = metrics.family(Counter, "dfs_requests_rejected_total", "Requests that were not admitted.");
+        let family = metrics.family(
+            Counter,
+            "dfs_requests_rejected_total",
+            "Requests that were not admitted.",
+        );
         for ((service, reason), count) in self.meter.rejected() {
             family.add(&[("service", service.name()), ("reason", reason)], count);
         }
 
-        let family = metrics.family(Counter, "dfs_service_bytes_total", "Bytes on the streams of admitted requests.");
+        let family = metrics.family(
+            Counter,
+            "dfs_service_bytes_total",
+            "Bytes on the streams of admitted requests.",
+        );
         for (service, (sent, received)) in self.meter.bytes() {
             for (direction, bytes) in [("received", received), ("sent", sent)] {
                 let labels = [("service", service.name()), ("direction", direction)];
@@ -164,7 +198,13 @@ impl NodeParts {
     fn add_network_metrics(&self, metrics: &mut MetricSet) {
         let (sent, received) = self.endpoint.traffic().bytes();
         let bytes = [("sent", sent), ("received", received)];
-        metrics.labelled(Counter, "dfs_network_bytes_total", "Bytes of UDP payload.", "direction", bytes);
+        metrics.labelled(
+            Counter,
+            "dfs_network_bytes_total",
+            "Bytes of UDP payload.",
+            "direction",
+            bytes,
+        );
 
         let (sent, received) = self.endpoint.large_packet_traffic().bytes();
         let bytes = [("sent", sent), ("received", received)];
@@ -172,13 +212,28 @@ impl NodeParts {
         metrics.labelled(Counter, "dfs_network_large_packet_bytes_total", help, "direction", bytes);
 
         let help = "When the certificate of this node expires, in seconds since 1970.";
-        metrics.gauge("dfs_certificate_expiry_timestamp_seconds", help, self.endpoint.certificate_expires().0 / 1000);
+        metrics.gauge(
+            "dfs_certificate_expiry_timestamp_seconds",
+            help,
+            self.endpoint.certificate_expires().0 / 1000,
+        );
         let help = "When the certificate of this node's authority expires, in seconds since 1970.";
-        metrics.gauge("dfs_authority_expiry_timestamp_seconds", help, self.endpoint.authority_expires().0 / 1000);
+        metrics.gauge(
+            "dfs_authority_expiry_timestamp_seconds",
+            help,
+            self.endpoint.authority_expires().0 / 1000,
+        );
 
         let connections = Role::ALL.map(|role| (role.word(), self.endpoint.connections(role)));
-        metrics.labelled(Gauge, "dfs_connections", "Incoming connections by role.", "role", connections);
-        let rejections = Rejection::ALL.map(|(rejection, reason)| (reason, self.endpoint.rejected(rejection)));
+        metrics.labelled(
+            Gauge,
+            "dfs_connections",
+            "Incoming connections by role.",
+            "role",
+            connections,
+        );
+        let rejections =
+            Rejection::ALL.map(|(rejection, reason)| (reason, self.endpoint.rejected(rejection)));
         let help = "Connections and invalid input that were rejected before they became requests.";
         metrics.labelled(Counter, "dfs_endpoint_rejections_total", help, "reason", rejections);
     }
@@ -188,13 +243,29 @@ impl NodeParts {
         let meter = &self.disk.meter;
         let bytes = [("read", &meter.read_bytes), ("write", &meter.written_bytes)];
         let bytes = bytes.map(|(operation, bytes)| (operation, bytes.load(Ordering::Relaxed)));
-        metrics.labelled(Counter, "dfs_disk_bytes_total", "Bytes of files in the data directory.", "operation", bytes);
+        metrics.labelled(
+            Counter,
+            "dfs_disk_bytes_total",
+            "Bytes of files in the data directory.",
+            "operation",
+            bytes,
+        );
 
-        let times =
-            [("read", &meter.reads), ("write", &meter.writes), ("fsync", &meter.syncs), ("commit", &self.stores.syncs)];
+        let times = [
+            ("read", &meter.reads),
+            ("write", &meter.writes),
+            ("fsync", &meter.syncs),
+            ("commit", &self.stores.syncs),
+        ];
         let times = times.map(|(operation, histogram)| (operation, histogram.distribution()));
         let help = "Time of reads, writes, fsyncs and commits.";
-        metrics.labelled(Histogram, "dfs_disk_operation_duration_seconds", help, "operation", times);
+        metrics.labelled(
+            Histogram,
+            "dfs_disk_operation_duration_seconds",
+            help,
+            "operation",
+            times,
+        );
 
         // Omit the size and free space if the disk fails or hangs.
         let disk = self.disk.clone();
@@ -202,7 +273,12 @@ impl NodeParts {
         let space = space.ok().and_then(Result::ok).and_then(Result::ok);
 
         let size = space.map(|space| space.capacity_bytes);
-        metrics.optional(Gauge, "dfs_disk_size_bytes", "Size of the data directory's file system.", size);
+        metrics.optional(
+            Gauge,
+            "dfs_disk_size_bytes",
+            "Size of the data directory's file system.",
+            size,
+        );
         let free = space.map(|space| space.available_bytes);
         metrics.optional(Gauge, "dfs_disk_free_bytes", "Free bytes of that file system.", free);
     }
@@ -221,31 +297,55 @@ fn add_raft_metrics(metrics: &mut MetricSet, raft: &RaftHandle) {
     metrics.gauge("dfs_raft_leader_known", "1 if this node knows a leader.", is_leader_known);
 
     metrics.gauge("dfs_raft_last_index", "The last log entry.", progress.last.unwrap_or(0));
-    metrics.gauge("dfs_raft_commit_index", "The last committed log entry.", progress.committed.unwrap_or(0));
+    metrics.gauge(
+        "dfs_raft_commit_index",
+        "The last committed log entry.",
+        progress.committed.unwrap_or(0),
+    );
     metrics.gauge("dfs_raft_applied_index", "The last applied log entry.", state.applied);
     metrics.gauge(
         "dfs_raft_snapshot_index",
         "The last log entry in the Raft snapshot.",
         progress.snapshot.unwrap_or(0),
     );
-    metrics.gauge("dfs_raft_purged_index", "The last log entry that was purged.", progress.purged.unwrap_or(0));
+    metrics.gauge(
+        "dfs_raft_purged_index",
+        "The last log entry that was purged.",
+        progress.purged.unwrap_or(0),
+    );
 
     let differing_count = raft.differing_members().len();
-    metrics.gauge("dfs_raft_members_differing", "Members with other metadata than the others.", differing_count);
+    metrics.gauge(
+        "dfs_raft_members_differing",
+        "Members with other metadata than the others.",
+        differing_count,
+    );
 
     let members = raft.member_progress();
     if !members.is_empty() {
         let last_index = progress.last.unwrap_or(0);
-        let lag = members
-            .iter()
-            .map(|(node, member)| (node.to_string(), last_index.saturating_sub(member.matched.unwrap_or(0))));
-        metrics.labelled(Gauge, "dfs_raft_member_lag_entries", "Log entries that a member lacks.", "member", lag);
+        let lag = members.iter().map(|(node, member)| {
+            (node.to_string(), last_index.saturating_sub(member.matched.unwrap_or(0)))
+        });
+        metrics.labelled(
+            Gauge,
+            "dfs_raft_member_lag_entries",
+            "Log entries that a member lacks.",
+            "member",
+            lag,
+        );
 
-        let silence_times = members
-            .iter()
-            .filter_map(|(node, member)| Some((node.to_string(), Duration::from_millis(member.silent_ms?))));
+        let silence_times = members.iter().filter_map(|(node, member)| {
+            Some((node.to_string(), Duration::from_millis(member.silent_ms?)))
+        });
         let help = "Time since the last response of a member to the leader.";
-        metrics.labelled(Gauge, "dfs_raft_member_last_contact_seconds", help, "member", silence_times);
+        metrics.labelled(
+            Gauge,
+            "dfs_raft_member_last_contact_seconds",
+            help,
+            "member",
+            silence_times,
+        );
     }
 }
 
@@ -276,24 +376,42 @@ fn add_node_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
 
     add_outage_metrics(metrics, cluster);
 
-    let unreachable_count = cluster.storage_troubled.iter().filter(|node| node.unreachable.is_some()).count();
+    let unreachable_count =
+        cluster.storage_troubled.iter().filter(|node| node.unreachable.is_some()).count();
     metrics.gauge(
         "dfs_storage_nodes_unreachable",
         "Storage nodes that are alive, but that others cannot reach.",
         unreachable_count,
     );
-    let draining_count = cluster.storage_troubled.iter().filter(|node| node.mode == NodeMode::Draining).count();
-    metrics.gauge("dfs_storage_nodes_draining", "Storage nodes that are draining or drained.", draining_count);
+    let draining_count =
+        cluster.storage_troubled.iter().filter(|node| node.mode == NodeMode::Draining).count();
+    metrics.gauge(
+        "dfs_storage_nodes_draining",
+        "Storage nodes that are draining or drained.",
+        draining_count,
+    );
 
     metrics.gauge("dfs_metadata_nodes", "Metadata nodes.", cluster.metadata_nodes);
-    metrics.gauge("dfs_metadata_nodes_responding", "Metadata nodes that respond.", cluster.metadata_responding);
+    metrics.gauge(
+        "dfs_metadata_nodes_responding",
+        "Metadata nodes that respond.",
+        cluster.metadata_responding,
+    );
 }
 
 /// Adds how much data the cluster stores, the lag of its mirrors, and its free space.
 fn add_data_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     metrics.gauge("dfs_files", "Committed files.", cluster.files);
-    metrics.gauge("dfs_chunks", "Chunks, including those of open uploads and of the trash.", cluster.chunks);
-    metrics.gauge("dfs_file_bytes", "Bytes of committed files, without replication.", cluster.file_bytes);
+    metrics.gauge(
+        "dfs_chunks",
+        "Chunks, including those of open uploads and of the trash.",
+        cluster.chunks,
+    );
+    metrics.gauge(
+        "dfs_file_bytes",
+        "Bytes of committed files, without replication.",
+        cluster.file_bytes,
+    );
 
     let help = "Bytes of deleted and replaced files that can be restored, without replication.";
     metrics.gauge("dfs_restorable_bytes", help, cluster.restorable_bytes);
@@ -301,36 +419,80 @@ fn add_data_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     metrics.gauge("dfs_snapshot_bytes", help, *cluster.snapshot_bytes);
 
     let coding = cluster.coding.unwrap_or_default();
-    let stages =
-        [("building", coding.building_bytes), ("coded", coding.coded_bytes), ("leaving", coding.leaving_bytes)];
-    metrics.labelled(Gauge, "dfs_erasure_bytes", "Bytes of data with parity, by its stage.", "stage", stages);
-    metrics.gauge("dfs_erasure_parity_bytes", "Bytes of the parity of coded data.", coding.parity_bytes);
+    let stages = [
+        ("building", coding.building_bytes),
+        ("coded", coding.coded_bytes),
+        ("leaving", coding.leaving_bytes),
+    ];
+    metrics.labelled(
+        Gauge,
+        "dfs_erasure_bytes",
+        "Bytes of data with parity, by its stage.",
+        "stage",
+        stages,
+    );
+    metrics.gauge(
+        "dfs_erasure_parity_bytes",
+        "Bytes of the parity of coded data.",
+        coding.parity_bytes,
+    );
 
-    // Label mirrors by inode id. Anyone can read metrics without a certificate, so they must not reveal names. `dfs-cli mirror status --json` shows the ids.
-    let lags =
-        cluster.mirrors.iter().filter_map(|mirror| Some((mirror.place.root.to_string(), mirror.lag()?.as_secs())));
-    metrics.labelled(Gauge, "dfs_mirror_lag_seconds", "Age of the last complete snapshot of a target.", "inode", lags);
+    // Label mirrors by inode id. Anyone can read metrics without a certificate, so they must not
+    // reveal names. `dfs-cli mirror status --json` shows the ids.
+    let lags = cluster
+        .mirrors
+        .iter()
+        .filter_map(|mirror| Some((mirror.place.root.to_string(), mirror.lag()?.as_secs())));
+    metrics.labelled(
+        Gauge,
+        "dfs_mirror_lag_seconds",
+        "Age of the last complete snapshot of a target.",
+        "inode",
+        lags,
+    );
 
-    let help = "Bytes that no file uses and that storage nodes have not deleted yet, without replication.";
+    let help =
+        "Bytes that no file uses and that storage nodes have not deleted yet, without replication.";
     metrics.gauge("dfs_pending_deletion_bytes", help, cluster.pending_deletion_bytes);
     metrics.gauge("dfs_open_uploads", "Uploads in progress.", cluster.open_uploads);
 
-    metrics.gauge("dfs_cluster_available_bytes", "Free bytes of all alive storage nodes.", cluster.available_bytes);
+    metrics.gauge(
+        "dfs_cluster_available_bytes",
+        "Free bytes of all alive storage nodes.",
+        cluster.available_bytes,
+    );
     metrics.gauge(
         "dfs_cluster_usable_bytes",
         "Space for files with the default replication.",
         cluster.usable.total_bytes,
     );
-    metrics.gauge("dfs_cluster_usable_free_bytes", "Size of the files that still fit.", cluster.usable.free_bytes);
-    metrics.gauge("dfs_cluster_capacity_bytes", "Size of all alive storage nodes.", cluster.capacity_bytes);
+    metrics.gauge(
+        "dfs_cluster_usable_free_bytes",
+        "Size of the files that still fit.",
+        cluster.usable.free_bytes,
+    );
+    metrics.gauge(
+        "dfs_cluster_capacity_bytes",
+        "Size of all alive storage nodes.",
+        cluster.capacity_bytes,
+    );
 }
 
 /// Adds the cluster's overall health, and the kinds of problems that it has.
 fn add_health_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
-    metrics.gauge("dfs_healthy", "1 if the leader reports no problem that needs an operator.", cluster.is_healthy());
+    metrics.gauge(
+        "dfs_healthy",
+        "1 if the leader reports no problem that needs an operator.",
+        cluster.is_healthy(),
+    );
 
-    let family = metrics.family(Gauge, "dfs_problems", "1 for each kind of problem that the leader reports.");
-    let kinds = cluster.problems.iter().map(|problem| (problem.kind().name(), problem.severity().word()));
+    let family = metrics.family(
+        Gauge,
+        "dfs_problems",
+        "1 for each kind of problem that the leader reports.",
+    );
+    let kinds =
+        cluster.problems.iter().map(|problem| (problem.kind().name(), problem.severity().word()));
     for (kind, level) in kinds.collect::<BTreeSet<_>>() {
         family.add(&[("kind", kind), ("level", level)], true);
     }
@@ -338,7 +500,8 @@ fn add_health_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
 
 /// Adds the hosts, disks, nodes and gateways that are down, unless they are in maintenance.
 ///
-/// Each outage appears in only one metric. For example, the nodes of a host that is down are not also listed as dead.
+/// Each outage appears in only one metric. For example, the nodes of a host that is down are not
+/// also listed as dead.
 fn add_outage_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
     let mut down_hosts = Vec::new();
     let mut failed_disks = Vec::new();
@@ -350,7 +513,13 @@ fn add_outage_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
         }
     }
 
-    metrics.labelled(Gauge, "dfs_host_down", "1 for each host of which nothing responds.", "host", down_hosts);
+    metrics.labelled(
+        Gauge,
+        "dfs_host_down",
+        "1 for each host of which nothing responds.",
+        "host",
+        down_hosts,
+    );
     metrics.labelled(
         Gauge,
         "dfs_disk_failed",
@@ -361,12 +530,14 @@ fn add_outage_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
 
     let dead_nodes = cluster.degraded_storage().filter(|node| node.health == Health::Dead);
     let dead_nodes = dead_nodes.map(|node| (cluster.label(node.address.node), true));
-    let help = "1 for each other storage node that is dead, unless it is draining or in maintenance.";
+    let help =
+        "1 for each other storage node that is dead, unless it is draining or in maintenance.";
     metrics.labelled(Gauge, "dfs_storage_node_dead", help, "node", dead_nodes);
 
     let members = cluster.degraded_members().map(|member| member.address.node);
     let members = members.filter(|node| !cluster.excused_members.contains(node));
-    let help = "1 for each metadata node that does not count, unless its host is down or in maintenance.";
+    let help =
+        "1 for each metadata node that does not count, unless its host is down or in maintenance.";
     metrics.labelled(
         Gauge,
         "dfs_metadata_node_degraded",
@@ -375,7 +546,8 @@ fn add_outage_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
         members.map(|node| (NodeName::metadata(node).to_string(), true)),
     );
 
-    let running_count = cluster.gateways.iter().filter(|gateway| gateway.is_running == Some(true)).count();
+    let running_count =
+        cluster.gateways.iter().filter(|gateway| gateway.is_running == Some(true)).count();
     let down_count = cluster.gateways.iter().filter(|gateway| gateway.is_missing()).count();
     let gateways = [("running", running_count), ("down", down_count)];
     metrics.labelled(
@@ -386,7 +558,10 @@ fn add_outage_metrics(metrics: &mut MetricSet, cluster: &ClusterSummary) {
         gateways,
     );
 
-    let has_maintenance = cluster.storage_troubled.iter().any(|node| matches!(node.mode, NodeMode::Maintenance { .. }))
+    let has_maintenance = cluster
+        .storage_troubled
+        .iter()
+        .any(|node| matches!(node.mode, NodeMode::Maintenance { .. }))
         || !cluster.excused_members.is_empty()
         || cluster.gateways.iter().any(|gateway| gateway.is_excused);
     metrics.gauge("dfs_maintenance", "1 while a node is in maintenance.", has_maintenance);
@@ -403,22 +578,47 @@ fn add_repair_metrics(metrics: &mut MetricSet, repair: &RepairSummary) {
     let help = "1 if more groups wait than the backlog holds; the other numbers are then too low.";
     add(Gauge, "dfs_repair_backlog_full", help, u64::from(repair.more));
 
-    add(Gauge, "dfs_repair_chunks_underreplicated", "Chunks with too few live copies.", repair.chunks_below);
-    add(Gauge, "dfs_repair_chunks_unavailable", "Chunks without a live copy.", repair.chunks_unavailable);
+    add(
+        Gauge,
+        "dfs_repair_chunks_underreplicated",
+        "Chunks with too few live copies.",
+        repair.chunks_below,
+    );
+    add(
+        Gauge,
+        "dfs_repair_chunks_unavailable",
+        "Chunks without a live copy.",
+        repair.chunks_unavailable,
+    );
     add(
         Gauge,
         "dfs_repair_chunks_with_last_copy",
         "Chunks with one live copy that should have more.",
         repair.lacking.0[1],
     );
-    add(Gauge, "dfs_repair_files_underreplicated", "Files with under-replicated chunks.", repair.files_below);
-    add(Gauge, "dfs_repair_files_unavailable", "Files with unavailable chunks.", repair.files_unavailable);
+    add(
+        Gauge,
+        "dfs_repair_files_underreplicated",
+        "Files with under-replicated chunks.",
+        repair.files_below,
+    );
+    add(
+        Gauge,
+        "dfs_repair_files_unavailable",
+        "Files with unavailable chunks.",
+        repair.files_unavailable,
+    );
 
     add(Gauge, "dfs_repair_copies_missing", "Missing copies.", repair.copies_missing);
     add(Gauge, "dfs_repair_missing_bytes", "Bytes of the missing copies.", repair.bytes_missing);
     add(Gauge, "dfs_repair_copies_running", "Copies in progress.", repair.copies_under_way);
     add(Counter, "dfs_repair_copies_total", "Copies made under this leader.", repair.copies_made);
-    add(Counter, "dfs_rebalance_bytes_total", "Bytes that this leader has ordered to move.", repair.balance.bytes);
+    add(
+        Counter,
+        "dfs_rebalance_bytes_total",
+        "Bytes that this leader has ordered to move.",
+        repair.balance.bytes,
+    );
 
     let help = "Orders that failed or timed out under this leader.";
     add(Counter, "dfs_repair_orders_failed_total", help, repair.orders_failed);
@@ -429,7 +629,11 @@ fn add_repair_metrics(metrics: &mut MetricSet, repair: &RepairSummary) {
 /// Adds the space, health and load of a storage node's chunk store.
 fn add_store_metrics(metrics: &mut MetricSet, node: &StorageNode) {
     let load = node.store.load();
-    metrics.gauge("dfs_store_capacity_bytes", "Size of the chunk store's file system.", load.capacity_bytes);
+    metrics.gauge(
+        "dfs_store_capacity_bytes",
+        "Size of the chunk store's file system.",
+        load.capacity_bytes,
+    );
     metrics.gauge("dfs_store_available_bytes", "Free bytes for chunks.", load.available_bytes);
     metrics.gauge("dfs_store_chunk_bytes", "Bytes of stored chunks.", load.chunk_bytes);
     metrics.gauge("dfs_store_chunks", "Stored chunks.", load.chunk_count);
@@ -439,7 +643,8 @@ fn add_store_metrics(metrics: &mut MetricSet, node: &StorageNode) {
     metrics.gauge("dfs_store_disk_hangs", "1 while the disk does not respond.", load.disk_hangs);
 
     let checks = node.store.checks();
-    let help = "Chunks that were read completely and were intact: by scrubbing, repair and `verify`.";
+    let help =
+        "Chunks that were read completely and were intact: by scrubbing, repair and `verify`.";
     metrics.counter("dfs_chunks_checked_total", help, checks.intact);
     metrics.counter("dfs_chunks_damaged_total", "Chunks that were found damaged.", checks.damaged);
     let help = "Reads of chunks for which the disk returned an error.";
@@ -447,14 +652,24 @@ fn add_store_metrics(metrics: &mut MetricSet, node: &StorageNode) {
 
     metrics.gauge("dfs_chunk_writes", "Chunk writes in progress.", load.writes);
     metrics.gauge("dfs_chunk_reads", "Chunk reads in progress.", load.reads);
-    metrics.gauge("dfs_pending_copies", "Copies that this node has yet to make on others.", node.replicator.pending());
+    metrics.gauge(
+        "dfs_pending_copies",
+        "Copies that this node has yet to make on others.",
+        node.replicator.pending(),
+    );
 }
 
 /// Adds the number and duration of a storage node's heartbeats.
 fn add_heartbeat_metrics(metrics: &mut MetricSet, meter: &HeartbeatMeter) {
     let latencies = meter.answered.distribution();
     let outcomes = [("done", latencies.count()), ("failed", meter.failed.load(Ordering::Relaxed))];
-    metrics.labelled(Counter, "dfs_heartbeats_total", "Heartbeats to the metadata leader.", "outcome", outcomes);
+    metrics.labelled(
+        Counter,
+        "dfs_heartbeats_total",
+        "Heartbeats to the metadata leader.",
+        "outcome",
+        outcomes,
+    );
 
     let help = "Time of successful heartbeats, including the search for the leader.";
     metrics.optional(Histogram, "dfs_heartbeat_duration_seconds", help, Some(latencies));
@@ -464,12 +679,31 @@ fn add_heartbeat_metrics(metrics: &mut MetricSet, meter: &HeartbeatMeter) {
 fn add_transfer_metrics(metrics: &mut MetricSet, traffic: Traffic) {
     let kinds = [("read", traffic.reads), ("write", traffic.writes), ("repair", traffic.repairs)];
 
-    let help = "Completed transfers of chunks: reads and writes of clients, and copies that the leader has ordered.";
-    metrics.labelled(Counter, "dfs_transfers_total", help, "kind", kinds.map(|(kind, totals)| (kind, totals.count)));
+    let help = "Completed transfers of chunks: reads and writes of clients, and copies that the \
+                leader has ordered.";
+    metrics.labelled(
+        Counter,
+        "dfs_transfers_total",
+        help,
+        "kind",
+        kinds.map(|(kind, totals)| (kind, totals.count)),
+    );
 
     let bytes = kinds.map(|(kind, totals)| (kind, totals.bytes));
-    metrics.labelled(Counter, "dfs_transfer_bytes_total", "Bytes of these transfers.", "kind", bytes);
+    metrics.labelled(
+        Counter,
+        "dfs_transfer_bytes_total",
+        "Bytes of these transfers.",
+        "kind",
+        bytes,
+    );
 
     let times = kinds.map(|(kind, totals)| (kind, Duration::from_micros(totals.time_us)));
-    metrics.labelled(Counter, "dfs_transfer_seconds_total", "Time of these transfers.", "kind", times);
+    metrics.labelled(
+        Counter,
+        "dfs_transfer_seconds_total",
+        "Time of these transfers.",
+        "kind",
+        times,
+    );
 }

@@ -18,7 +18,9 @@ use dfs_actors::storage::heartbeat::{HeartbeatArguments, HeartbeatHandle};
 use dfs_actors::storage::replicator::ReplicatorHandle;
 use dfs_actors::storage::revocation_keeper::RevocationKeeper;
 use dfs_actors::storage::scrub_actor::ScrubHandle;
-use dfs_actors::storage::storage_node::{ClientActivity, LastClusterTime, MeasuredLatencies, StorageNode};
+use dfs_actors::storage::storage_node::{
+    ClientActivity, LastClusterTime, MeasuredLatencies, StorageNode,
+};
 use dfs_core::build::Build;
 use dfs_core::id::{BootId, ClusterId, NodeId, Role};
 use dfs_core::location::Location;
@@ -114,8 +116,12 @@ pub struct Node {
 ///
 /// # Errors
 /// [`StartError`] says what failed. Everything that was already started is stopped again.
-pub fn start(settings: NodeSettings, environment: Environment) -> BoxFuture<'static, Result<Node, StartError>> {
-    // Box the future, so that the node's code is compiled once in this crate and not again in each caller.
+pub fn start(
+    settings: NodeSettings,
+    environment: Environment,
+) -> BoxFuture<'static, Result<Node, StartError>> {
+    // Box the future, so that the node's code is compiled once in this crate and not again in each
+    // caller.
     Box::pin(async move {
         let world = environment.world.clone();
 
@@ -142,19 +148,31 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
     let level = Arc::new(open_level(&world, disk.clone(), build).await?);
 
     let NodeSettings { listen, max_udp_payload, large_packets, .. } = settings;
-    let endpoint_settings =
-        EndpointSettings { listen, max_udp_payload, large_packets, build, ..EndpointSettings::default() };
+    let endpoint_settings = EndpointSettings {
+        listen,
+        max_udp_payload,
+        large_packets,
+        build,
+        ..EndpointSettings::default()
+    };
     let endpoint = Endpoint::bind(&world, identity, endpoint_settings)?;
 
     let bound_address = endpoint.local_address().map_err(StartError::Socket)?;
     // Use the bound port: if the configured port is 0, the operating system chose one.
-    let address = settings.advertise.unwrap_or_else(|| SocketAddr::new(listen.ip(), bound_address.port()));
+    let address =
+        settings.advertise.unwrap_or_else(|| SocketAddr::new(listen.ip(), bound_address.port()));
 
-    let opener =
-        RoleOpener { world: &world, endpoint: &endpoint, address, level, node: settings.node, disk: disk.clone() };
+    let opener = RoleOpener {
+        world: &world,
+        endpoint: &endpoint,
+        address,
+        level,
+        node: settings.node,
+        disk: disk.clone(),
+    };
 
-    let (RoleSettings::Metadata { metadata: seeds, .. } | RoleSettings::Storage { metadata: seeds, .. }) =
-        &settings.role;
+    let (RoleSettings::Metadata { metadata: seeds, .. }
+    | RoleSettings::Storage { metadata: seeds, .. }) = &settings.role;
     let renewer = Renewer::new(&endpoint, seeds.clone()).map(Arc::new);
 
     let role = match settings.role {
@@ -164,7 +182,15 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
         RoleSettings::Storage { metadata, reserve } => {
             // Release the lock, because the chunk store locks the directory itself.
             lock = None;
-            opener.open_storage(stores.clone(), metadata, reserve, settings.may_be_empty, settings.location).await?
+            opener
+                .open_storage(
+                    stores.clone(),
+                    metadata,
+                    reserve,
+                    settings.may_be_empty,
+                    settings.location,
+                )
+                .await?
         }
     };
 
@@ -186,11 +212,12 @@ async fn assemble(settings: NodeSettings, environment: Environment) -> Result<No
     let scope = &parts.world.scope;
     let supervisor = Supervisor::start(scope, tree::of(&parts), parts.actors.clone()).await?;
 
-    // Spawn this task outside the supervision tree. It belongs to the Raft engine, so an actor's restart must not interrupt it.
+    // Spawn this task outside the supervision tree. It belongs to the Raft engine, so an actor's
+    // restart must not interrupt it.
     let raft_members = match &parts.role {
-        RoleParts::Metadata(namespace) => {
-            Some(scope.spawn_permanent(TaskName::RaftMembers, namespace.raft.clone().watch_members()))
-        }
+        RoleParts::Metadata(namespace) => Some(
+            scope.spawn_permanent(TaskName::RaftMembers, namespace.raft.clone().watch_members()),
+        ),
         RoleParts::Storage(..) => None,
     };
 
@@ -217,7 +244,11 @@ pub(crate) async fn lock(world: &World, disk: Arc<dyn Disk>) -> Result<DiskLock,
 }
 
 /// Reads the format level of the data directory, and fails if `build` is too old for it.
-pub(crate) async fn open_level(world: &World, disk: Arc<dyn Disk>, build: Build) -> Result<DirectoryLevel, StartError> {
+pub(crate) async fn open_level(
+    world: &World,
+    disk: Arc<dyn Disk>,
+    build: Build,
+) -> Result<DirectoryLevel, StartError> {
     Ok(world.scope.blocking(move || DirectoryLevel::open(disk, build.levels)).await??)
 }
 
@@ -243,7 +274,8 @@ impl RoleOpener<'_> {
 
         let peers = endpoint.peers();
         let levels = level.supported();
-        let arguments = OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels };
+        let arguments =
+            OpenRaft { world, node, address, seeds, peers, disk, stores, snapshot_entries, levels };
         let raft = RaftEngine::open(arguments).await?;
 
         Ok(RoleParts::Metadata(NamespaceServer {
@@ -283,10 +315,14 @@ impl RoleOpener<'_> {
         let index_disk = disk.clone();
         let index = scope.blocking(move || open_chunk_index(&*stores, &*index_disk)).await??;
 
-        let settings = StoreSettings { reserve_bytes: reserve.map(|reserve| reserve.0), ..StoreSettings::default() };
+        let settings = StoreSettings {
+            reserve_bytes: reserve.map(|reserve| reserve.0),
+            ..StoreSettings::default()
+        };
         let reports = ReportOutbox::default();
         let backup_disk = disk.clone();
-        let arguments = OpenStore { scope, disk, index, entropy, reports: reports.clone(), settings };
+        let arguments =
+            OpenStore { scope, disk, index, entropy, reports: reports.clone(), settings };
         let store = ChunkStore::open(arguments).await?;
         if let Some(cluster) = store.cluster() {
             endpoint.set_cluster(cluster);
@@ -307,7 +343,8 @@ impl RoleOpener<'_> {
             time: LastClusterTime::default(),
         };
 
-        let revocations = RevocationKeeper::open(scope.clone(), endpoint.clone(), backup_disk.clone()).await?;
+        let revocations =
+            RevocationKeeper::open(scope.clone(), endpoint.clone(), backup_disk.clone()).await?;
         let backups = BackupArguments {
             handle: BackupHandle::default(),
             scope: scope.clone(),
@@ -343,14 +380,21 @@ impl RoleOpener<'_> {
 
 /// Opens the chunk store's index.
 ///
-/// A damaged index is set aside for investigation, and replaced with an empty one. The chunk store then rebuilds it from the stored chunks.
-fn open_chunk_index(stores: &dyn KeyValueStores, disk: &dyn Disk) -> Result<Arc<dyn KeyValue>, KeyValueError> {
+/// A damaged index is set aside for investigation, and replaced with an empty one. The chunk store
+/// then rebuilds it from the stored chunks.
+fn open_chunk_index(
+    stores: &dyn KeyValueStores,
+    disk: &dyn Disk,
+) -> Result<Arc<dyn KeyValue>, KeyValueError> {
     const NAME: &str = "chunks";
     chunk_store::release_for_index(disk)?;
 
-    // Check whether an earlier run recorded damage. Some damage shows only on a read, not when the index is opened.
+    // Check whether an earlier run recorded damage. Some damage shows only on a read, not when the
+    // index is opened.
     if chunk_store::is_index_damaged(disk)? {
-        tracing::error!("the index of the chunk store was damaged; it is set aside and built again");
+        tracing::error!(
+            "the index of the chunk store was damaged; it is set aside and built again"
+        );
         stores.set_aside(NAME)?;
         chunk_store::forget_index_damage(disk)?;
     }
@@ -386,9 +430,12 @@ impl Node {
     /// Initialises a new cluster that includes this metadata node, and returns the cluster's id.
     ///
     /// # Errors
-    /// [`InitialiseError`] says why the cluster cannot be initialised. On a storage node the error is
-    /// [`InitialiseError::NotAMember`].
-    pub async fn initialise(&self, cluster: InitialiseCluster) -> Result<ClusterId, InitialiseError> {
+    /// [`InitialiseError`] says why the cluster cannot be initialised. On a storage node the error
+    /// is [`InitialiseError::NotAMember`].
+    pub async fn initialise(
+        &self,
+        cluster: InitialiseCluster,
+    ) -> Result<ClusterId, InitialiseError> {
         let RoleParts::Metadata(namespace) = &self.parts.role else {
             return Err(InitialiseError::NotAMember);
         };
@@ -407,11 +454,12 @@ impl Node {
 
     /// Stops the node cleanly.
     ///
-    /// A storage node first reports its shutdown to the metadata leader. New requests are
-    /// refused. Requests in progress get up to 5 seconds to finish on a storage node, and 1 second on a metadata node.
+    /// A storage node first reports its shutdown to the metadata leader. New requests are refused.
+    /// Requests in progress get up to 5 seconds to finish on a storage node, and 1 second on a
+    /// metadata node.
     ///
-    /// If a task of the Raft engine or the chunk store has failed, the node is killed instead. Its memory may be
-    /// inconsistent then, and must not be saved.
+    /// If a task of the Raft engine or the chunk store has failed, the node is killed instead. Its
+    /// memory may be inconsistent then, and must not be saved.
     pub async fn stop(mut self) {
         let scope = self.parts.world.scope.clone();
         tokio::select! {
@@ -437,7 +485,10 @@ impl Node {
         };
 
         if !gate.close(Instant::now() + drain_within).await {
-            tracing::warn!("requests that took longer than {} s were cancelled", drain_within.as_secs());
+            tracing::warn!(
+                "requests that took longer than {} s were cancelled",
+                drain_within.as_secs()
+            );
         }
 
         self.supervisor.stop().await;

@@ -90,10 +90,14 @@ impl NodeParts {
             work: NodeWork {
                 sent_bytes: self.endpoint.traffic().bytes().0,
                 received_bytes: self.endpoint.traffic().bytes().1,
-                syncs: self.disk.meter.syncs.distribution().count() + self.stores.syncs.distribution().count(),
+                syncs: self.disk.meter.syncs.distribution().count()
+                    + self.stores.syncs.distribution().count(),
                 log_index: raft.map(|raft| raft.log_progress().last.unwrap_or(0)),
             },
-            metrics: self.machine.as_ref().and_then(|machine| machine.metrics.as_ref()?.local_addr().ok()),
+            metrics: self
+                .machine
+                .as_ref()
+                .and_then(|machine| machine.metrics.as_ref()?.local_addr().ok()),
         }
     }
 
@@ -105,8 +109,12 @@ impl NodeParts {
             slow: report.durations.count_above(SLOW_REQUEST),
         };
 
-        // Skip the Raft and node services. Raft's requests are long-lived streams, so they would all count as slow.
+        // Skip the Raft and node services. Raft's requests are long-lived streams, so they would
+        // all count as slow.
         let reports = self.meter.methods().into_iter();
-        reports.filter(|report| !matches!(report.service, Service::Raft | Service::Node)).map(count).collect()
+        reports
+            .filter(|report| !matches!(report.service, Service::Raft | Service::Node))
+            .map(count)
+            .collect()
     }
 }

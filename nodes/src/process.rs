@@ -5,7 +5,8 @@ use dfs_core::wire::metadata::ProcessUsage;
 /// Returns this process's CPU time and memory usage, or `None` if they are unavailable.
 pub fn usage() -> Option<ProcessUsage> {
     let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    let cpu_ms = u64::try_from(cpu.tv_sec).ok()? * 1000 + u64::try_from(cpu.tv_nsec).ok()? / 1_000_000;
+    let cpu_ms =
+        u64::try_from(cpu.tv_sec).ok()? * 1000 + u64::try_from(cpu.tv_nsec).ok()? / 1_000_000;
 
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     Some(ProcessUsage {
@@ -28,7 +29,10 @@ mod tests {
     #[test]
     fn the_usage_of_this_process_grows() {
         let usage = usage().unwrap();
-        assert!(usage.resident_bytes > 0 && usage.resident_peak_bytes >= usage.resident_bytes, "{usage:?}");
+        assert!(
+            usage.resident_bytes > 0 && usage.resident_peak_bytes >= usage.resident_bytes,
+            "{usage:?}"
+        );
 
         let initial_cpu_ms = usage.cpu_ms;
         let mut sum = 0_u64;

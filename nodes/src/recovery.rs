@@ -20,13 +20,15 @@ use std::path::Path;
 /// - `source` provides the metadata to start from.
 /// - `lost` lists the other metadata nodes that are known to have lost their disks for good.
 /// - `cluster`, if given, is the cluster that a backup must belong to.
-/// - `admin` is served at once. Other clients wait until the storage nodes have returned their revocation lists.
+/// - `admin` is served at once. Other clients wait until the storage nodes have returned their
+///   revocation lists.
 ///
-/// Call this only if a majority of the metadata nodes has lost its data for good. Then start this node as usual, and the
-/// others with empty data directories.
+/// Call this only if a majority of the metadata nodes has lost its data for good. Then start this
+/// node as usual, and the others with empty data directories.
 ///
 /// # Errors
-/// [`StartError::InUse`] if the node is running. [`RecoveryError`] says why the metadata cannot be recovered.
+/// [`StartError::InUse`] if the node is running. [`RecoveryError`] says why the metadata cannot be
+/// recovered.
 pub fn recover(
     settings: &NodeSettings,
     environment: Environment,
@@ -38,7 +40,9 @@ pub fn recover(
     let Environment { world, identity, disk, stores, build, .. } = environment;
     let address = settings.advertise.unwrap_or(settings.listen);
     let seeds = match &settings.role {
-        RoleSettings::Metadata { metadata, .. } | RoleSettings::Storage { metadata, .. } => metadata.clone(),
+        RoleSettings::Metadata { metadata, .. } | RoleSettings::Storage { metadata, .. } => {
+            metadata.clone()
+        }
     };
 
     Box::pin(async move {
@@ -47,8 +51,11 @@ pub fn recover(
 
         let work = async {
             let listen = SocketAddr::new(settings.listen.ip(), 0);
-            let endpoint =
-                Endpoint::bind(&world, identity, EndpointSettings { listen, build, ..EndpointSettings::default() })?;
+            let endpoint = Endpoint::bind(
+                &world,
+                identity,
+                EndpointSettings { listen, build, ..EndpointSettings::default() },
+            )?;
 
             let peers = endpoint.peers();
             let recovery = RecoverRaft {
@@ -82,7 +89,8 @@ pub fn find_backup(path: &Path) -> io::Result<RecoverySource> {
     }
 
     let files = std::fs::read_dir(path)?.flatten().map(|entry| entry.path());
-    let backups = files.filter(|file| file.extension().is_some_and(|extension| extension == "backup"));
+    let backups =
+        files.filter(|file| file.extension().is_some_and(|extension| extension == "backup"));
 
     // The newest backup has the name that sorts last.
     let newest_backup = backups.max().ok_or(io::ErrorKind::NotFound)?;
@@ -92,8 +100,8 @@ pub fn find_backup(path: &Path) -> io::Result<RecoverySource> {
 /// Reads and checks a whole backup file.
 ///
 /// # Errors
-/// [`io::ErrorKind::InvalidData`] if the file is incomplete or damaged. [`io::ErrorKind::Unsupported`] if it is
-/// too new for a build with these `levels`.
+/// [`io::ErrorKind::InvalidData`] if the file is incomplete or damaged.
+/// [`io::ErrorKind::Unsupported`] if it is too new for a build with these `levels`.
 pub fn check_backup(path: &Path, levels: LevelRange) -> io::Result<()> {
     backup::verify(open_to_read(path)?, levels).map(drop)
 }
@@ -102,6 +110,9 @@ pub fn check_backup(path: &Path, levels: LevelRange) -> io::Result<()> {
 ///
 /// # Errors
 /// The same as for [`check_backup`].
-pub fn last_member(backup: std::sync::Arc<dyn crate::DiskFile>, levels: LevelRange) -> io::Result<u64> {
+pub fn last_member(
+    backup: std::sync::Arc<dyn crate::DiskFile>,
+    levels: LevelRange,
+) -> io::Result<u64> {
     backup::verify(backup, levels).map(|content| content.last_member())
 }

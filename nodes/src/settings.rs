@@ -1,11 +1,12 @@
 //! The settings of one node process.
 //!
-//! [`SETTINGS`] lists all settings; the help text and the operator's manual use the same list. Flags override `DFS_…`
-//! environment variables, which override a TOML file, which overrides the defaults. Every error names the setting, the
-//! source of its value, and the fix.
+//! [`SETTINGS`] lists all settings; the help text and the operator's manual use the same list.
+//! Flags override `DFS_…` environment variables, which override a TOML file, which overrides the
+//! defaults. Every error names the setting, the source of its value, and the fix.
 //!
-//! This module does not read files or the process environment: the caller passes both in. Cluster-wide settings are in
-//! `dfs_core::settings`. Initialising a cluster is a command, not a setting.
+//! This module does not read files or the process environment: the caller passes both in.
+//! Cluster-wide settings are in `dfs_core::settings`. Initialising a cluster is a command, not a
+//! setting.
 
 mod error;
 mod gateway;
@@ -191,7 +192,8 @@ pub enum RoleSettings {
     Metadata {
         /// The addresses of metadata nodes.
         ///
-        /// The node also keeps its own list on disk. It needs this setting to find the others if it has lost that list and its own address has changed.
+        /// The node also keeps its own list on disk. It needs this setting to find the others if it
+        /// has lost that list and its own address has changed.
         metadata: Vec<HostAddress>,
         /// The minimum number of Raft log entries between two snapshots.
         snapshot_entries: u64,
@@ -231,7 +233,8 @@ pub struct NodeSettings {
     pub data: PathBuf,
     /// True if the node may start with an empty data directory.
     ///
-    /// Otherwise an empty directory is an error, because it probably means that a disk is not mounted.
+    /// Otherwise an empty directory is an error, because it probably means that a disk is not
+    /// mounted.
     pub may_be_empty: bool,
     /// The path of the certificate authority's certificate (PEM).
     pub ca: PathBuf,
@@ -270,11 +273,13 @@ impl NodeSettings {
     /// [`SettingsError`] for the first problem that is found.
     pub fn load(role: Role, sources: &Sources<'_>) -> Result<NodeSettings, SettingsError> {
         let layers = Layers::read(role, sources)?;
-        // Read `node` first, so that the error for an empty file names the first setting in the list.
+        // Read `node` first, so that the error for an empty file names the first setting in the
+        // list.
         let node = layers.node()?;
 
         let parse_cache_size = |value: &Value| value.parse().filter(|bytes| *bytes >= CACHE_MIN);
-        let parse_domain_name = |value: &Value| value.parse().filter(|name: &String| Location::is_name(name));
+        let parse_domain_name =
+            |value: &Value| value.parse().filter(|name: &String| Location::is_name(name));
         let domain = |key| layers.optional(key, parse_domain_name).map(Option::unwrap_or_default);
 
         let settings = NodeSettings {
@@ -284,7 +289,11 @@ impl NodeSettings {
             advertise: layers.optional("advertise", Value::parse)?,
             data: layers.required_path("data")?,
             may_be_empty: false,
-            location: Location { zone: domain("zone")?, rack: domain("rack")?, host: domain("host")? },
+            location: Location {
+                zone: domain("zone")?,
+                rack: domain("rack")?,
+                host: domain("host")?,
+            },
             ca: layers.required_path("ca")?,
             certificate: layers.required_path("certificate")?,
             key: layers.required_path("key")?,
@@ -344,7 +353,9 @@ impl Layers {
                 reserve: self.optional("reserve_bytes", Value::parse)?,
             }),
             Role::Metadata => {
-                let parse_entries = |value: &Value| value.parse().filter(|entries| SNAPSHOT_ENTRIES.contains(entries));
+                let parse_entries = |value: &Value| {
+                    value.parse().filter(|entries| SNAPSHOT_ENTRIES.contains(entries))
+                };
                 let entries = self.optional("snapshot_entries", parse_entries)?;
 
                 Ok(RoleSettings::Metadata {
@@ -378,7 +389,9 @@ impl Layers {
     }
 
     fn log_level(&self) -> Result<LogFilter, SettingsError> {
-        Ok(self.optional("log_level", |value| LogFilter::parse(value.text()?.trim()))?.unwrap_or_default())
+        Ok(self
+            .optional("log_level", |value| LogFilter::parse(value.text()?.trim()))?
+            .unwrap_or_default())
     }
 
     fn log_format(&self) -> Result<LogFormat, SettingsError> {
@@ -392,7 +405,12 @@ impl Layers {
 }
 
 /// Checks that a certificate's `role` and `name` identify `node`. The path is for the error.
-fn check_identity(node: NodeName, certificate: &Path, role: Role, name: &str) -> Result<(), SettingsError> {
+fn check_identity(
+    node: NodeName,
+    certificate: &Path,
+    role: Role,
+    name: &str,
+) -> Result<(), SettingsError> {
     if role == node.role && name.parse::<NodeId>() == Ok(node.id) {
         return Ok(());
     }

@@ -1,6 +1,7 @@
 //! The supervision trees of metadata and storage nodes.
 //!
-//! A tree defines which actors a node runs, in which order they start, and which restart together after a failure.
+//! A tree defines which actors a node runs, in which order they start, and which restart together
+//! after a failure.
 
 use crate::parts::{NodeParts, RoleParts};
 use dfs_actors::metadata::lifecycle_actor::{LifecycleActor, LifecycleArguments};
@@ -11,7 +12,9 @@ use dfs_actors::metadata::repair_scheduler::{RepairArguments, RepairScheduler};
 use dfs_actors::metadata::session_watcher::{SessionArguments, SessionWatcher};
 use dfs_actors::metadata::snapshot_scheduler::{ScheduleArguments, SnapshotScheduler};
 use dfs_actors::runtime::listener::{ListenerActor, ListenerArguments, ListenerMessage, Route};
-use dfs_actors::runtime::metrics_endpoint::{MetricsActor, MetricsArguments, MetricsSlot, RenderMetrics};
+use dfs_actors::runtime::metrics_endpoint::{
+    MetricsActor, MetricsArguments, MetricsSlot, RenderMetrics,
+};
 use dfs_actors::runtime::renewal_actor::{RenewalActor, RenewalArguments};
 use dfs_actors::storage::backup_actor::{BackupActor, BackupArguments};
 use dfs_actors::storage::chunk_store_actor::{self, ChunkStoreActor, ChunkStoreMessage};
@@ -64,7 +67,13 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
         let raft = raft_slot.clone();
         let watcher = namespace.watcher.0.clone();
         let namespace = namespace_slot.clone();
-        move || vec![raft_actor::route(&raft), node_watcher::route(&watcher), namespace::route(&namespace)]
+        move || {
+            vec![
+                raft_actor::route(&raft),
+                node_watcher::route(&watcher),
+                namespace::route(&namespace),
+            ]
+        }
     };
 
     vec![
@@ -78,10 +87,29 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
         }),
         child("NodeWatcher", &namespace.watcher.0, namespace, |shared, scope| {
             let NamespaceServer {
-                watcher: handle, raft, repair, endpoint, keys, backups, freed, events, entropy, ..
+                watcher: handle,
+                raft,
+                repair,
+                endpoint,
+                keys,
+                backups,
+                freed,
+                events,
+                entropy,
+                ..
             } = shared;
-            let arguments =
-                WatcherArguments { scope, handle, raft, repair, endpoint, keys, backups, freed, events, entropy };
+            let arguments = WatcherArguments {
+                scope,
+                handle,
+                raft,
+                repair,
+                endpoint,
+                keys,
+                backups,
+                freed,
+                events,
+                entropy,
+            };
             (NodeWatcher, arguments)
         }),
         child("SessionWatcher", &namespace.sessions.slot, namespace, |shared, scope| {
@@ -113,7 +141,11 @@ fn metadata_actors(parts: &Arc<NodeParts>, namespace: &NamespaceServer) -> Vec<C
 /// 6. `ListenerActor`: accepts requests once the actors that serve them run;
 /// 7. `RenewalActor`, if the cluster signs certificates;
 /// 8. `MetricsActor`, if the Prometheus endpoint is on.
-fn storage_actors(parts: &Arc<NodeParts>, heartbeat: &HeartbeatArguments, backups: &BackupArguments) -> Vec<Child> {
+fn storage_actors(
+    parts: &Arc<NodeParts>,
+    heartbeat: &HeartbeatArguments,
+    backups: &BackupArguments,
+) -> Vec<Child> {
     let store_slot = ActorSlot::<ChunkStoreMessage>::new();
     let node = &heartbeat.node;
     let meter = parts.meter.clone();
@@ -123,7 +155,9 @@ fn storage_actors(parts: &Arc<NodeParts>, heartbeat: &HeartbeatArguments, backup
     };
 
     vec![
-        child("ReplicatorActor", &node.replicator.slot, node, |node, scope| (ReplicatorActor, node.with_scope(scope))),
+        child("ReplicatorActor", &node.replicator.slot, node, |node, scope| {
+            (ReplicatorActor, node.with_scope(scope))
+        }),
         child("ChunkStoreActor", &store_slot, node, move |node, scope| {
             (ChunkStoreActor(meter.clone()), node.with_scope(scope))
         }),
@@ -143,7 +177,8 @@ fn storage_actors(parts: &Arc<NodeParts>, heartbeat: &HeartbeatArguments, backup
 
 /// Defines a supervised actor.
 ///
-/// At each start, `make` builds the actor and its arguments from a clone of `shared` and a new scope.
+/// At each start, `make` builds the actor and its arguments from a clone of `shared` and a new
+/// scope.
 fn child<A: Actor, S: Clone + Send + Sync + 'static>(
     name: &'static str,
     slot: &ActorSlot<A::Msg>,
@@ -155,7 +190,10 @@ fn child<A: Actor, S: Clone + Send + Sync + 'static>(
 }
 
 /// Defines the actor that accepts requests, and passes them to other actors along `routes`.
-fn listener(parts: &Arc<NodeParts>, routes: impl Fn() -> Vec<Route> + Send + Sync + 'static) -> Child {
+fn listener(
+    parts: &Arc<NodeParts>,
+    routes: impl Fn() -> Vec<Route> + Send + Sync + 'static,
+) -> Child {
     let parts = parts.clone();
     let slot = ActorSlot::<ListenerMessage>::new();
     let own_slot = slot.clone();
@@ -177,11 +215,18 @@ fn listener(parts: &Arc<NodeParts>, routes: impl Fn() -> Vec<Route> + Send + Syn
 
 /// Defines the actor that renews the node's certificate, if the cluster signs certificates.
 fn renewal(parts: &NodeParts) -> Option<Child> {
-    let raft = if let RoleParts::Metadata(namespace) = &parts.role { Some(namespace.raft.clone()) } else { None };
+    let raft = if let RoleParts::Metadata(namespace) = &parts.role {
+        Some(namespace.raft.clone())
+    } else {
+        None
+    };
     let renewer = parts.renewer.clone()?;
 
     Some(child("RenewalActor", &ActorSlot::new(), &parts.endpoint, move |endpoint, scope| {
-        (RenewalActor, RenewalArguments { scope, endpoint, renewer: renewer.clone(), raft: raft.clone() })
+        (
+            RenewalActor,
+            RenewalArguments { scope, endpoint, renewer: renewer.clone(), raft: raft.clone() },
+        )
     }))
 }
 
@@ -200,6 +245,9 @@ fn metrics(parts: &Arc<NodeParts>) -> Option<Child> {
     });
 
     Some(child("MetricsActor", &MetricsSlot::new(), &listener, move |listener, scope| {
-        (MetricsActor, MetricsArguments { scope, listener, render: render.clone(), targets: targets.clone() })
+        (
+            MetricsActor,
+            MetricsArguments { scope, listener, render: render.clone(), targets: targets.clone() },
+        )
     }))
 }

@@ -1,7 +1,8 @@
 //! A cluster of production nodes on simulated machines, and its users.
 //!
-//! `dfs_nodes::start` starts the nodes as in production; only their environment is simulated. A certificate authority
-//! on a machine of its own issues the first certificates and is then switched off.
+//! `dfs_nodes::start` starts the nodes as in production; only their environment is simulated. A
+//! certificate authority on a machine of its own issues the first certificates and is then switched
+//! off.
 
 pub(crate) mod fault;
 mod gateway;
@@ -33,7 +34,8 @@ use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{DescribeNode, Health, WhoLeads};
 use dfs_nodes::InitialiseCluster;
 use dfs_nodes::settings::{
-    CACHE_DEFAULT, LogFilter, LogFormat, MetricsListen, NodeSettings, RoleSettings, UDP_PAYLOAD_BYTES_DEFAULT,
+    CACHE_DEFAULT, LogFilter, LogFormat, MetricsListen, NodeSettings, RoleSettings,
+    UDP_PAYLOAD_BYTES_DEFAULT,
 };
 use dfs_supervision::supervisor::GaveUp;
 use dfs_transport::address::HostAddress;
@@ -95,13 +97,17 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates the machines and certificates of a cluster and its users. Does not start the nodes.
-    pub fn prepare(world: &mut SimWorld, shape: ClusterShape) -> Result<(Cluster, Vec<User>), AnyError> {
+    pub fn prepare(
+        world: &mut SimWorld,
+        shape: ClusterShape,
+    ) -> Result<(Cluster, Vec<User>), AnyError> {
         Cluster::prepare_knowing(world, shape, &[])
     }
 
     /// Like [`Cluster::prepare`], but adds users who know only some of the metadata nodes.
     ///
-    /// Each entry of `seed_lists` adds one user, and lists the ids of the nodes that this user knows.
+    /// Each entry of `seed_lists` adds one user, and lists the ids of the nodes that this user
+    /// knows.
     pub fn prepare_knowing(
         world: &mut SimWorld,
         shape: ClusterShape,
@@ -119,7 +125,11 @@ impl Cluster {
         let client_keys = RefCell::new(Vec::new());
         let issue = |role: Role, name: &str| -> Result<Identity, AnyError> {
             let issued = authority.issue(role, name, CERTIFICATE_VALIDITY, now)?;
-            let identity = Identity::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)?;
+            let identity = Identity::from_pem(
+                authority.certificate_pem(),
+                &issued.certificate_pem,
+                &issued.key_pem,
+            )?;
             let holder = KeyHolder { role, name: name.to_owned(), host: None };
             if role.is_client() {
                 client_keys.borrow_mut().push((identity.key_id(), holder));
@@ -138,24 +148,38 @@ impl Cluster {
         // Create the metadata nodes, and then give each the addresses of all.
         let snapshot_entries = shape.snapshot_entries;
         let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries };
-        let mut metadata =
-            (1..=shape.metadata).map(|id| new_member(role.clone(), id)).collect::<Result<Vec<_>, _>>()?;
-        let seeds: Vec<HostAddress> = metadata.iter().map(|member| member.settings.listen.into()).collect();
+        let mut metadata = (1..=shape.metadata)
+            .map(|id| new_member(role.clone(), id))
+            .collect::<Result<Vec<_>, _>>()?;
+        let seeds: Vec<HostAddress> =
+            metadata.iter().map(|member| member.settings.listen.into()).collect();
         for member in &mut metadata {
-            member.settings.role = RoleSettings::Metadata { metadata: seeds.clone(), snapshot_entries };
+            member.settings.role =
+                RoleSettings::Metadata { metadata: seeds.clone(), snapshot_entries };
         }
 
         let role = RoleSettings::Storage { metadata: seeds, reserve: None };
-        let storage = (1..=shape.storage).map(|id| new_member(role.clone(), id)).collect::<Result<Vec<_>, _>>()?;
+        let storage = (1..=shape.storage)
+            .map(|id| new_member(role.clone(), id))
+            .collect::<Result<Vec<_>, _>>()?;
 
-        // Start the administrators, and then the tenants. A user without a seed list knows all metadata nodes.
-        let mut start_user = |role: Role, name: &str, seed_list: Option<&[u64]>| -> Result<User, AnyError> {
-            let is_seed = |member: &&Member| seed_list.is_none_or(|ids| ids.contains(&member.id().0));
-            let seeds = metadata.iter().filter(is_seed).map(|member| member.settings.listen).collect();
-            User::start(world.add_machine(&format!("{}{name}", shape.site)), issue(role, name)?, seeds)
-        };
+        // Start the administrators, and then the tenants. A user without a seed list knows all
+        // metadata nodes.
+        let mut start_user =
+            |role: Role, name: &str, seed_list: Option<&[u64]>| -> Result<User, AnyError> {
+                let is_seed =
+                    |member: &&Member| seed_list.is_none_or(|ids| ids.contains(&member.id().0));
+                let seeds =
+                    metadata.iter().filter(is_seed).map(|member| member.settings.listen).collect();
+                User::start(
+                    world.add_machine(&format!("{}{name}", shape.site)),
+                    issue(role, name)?,
+                    seeds,
+                )
+            };
         let mut users = Vec::new();
-        let admin_seed_lists = (0..shape.users).map(|_| None).chain(seed_lists.iter().copied().map(Some));
+        let admin_seed_lists =
+            (0..shape.users).map(|_| None).chain(seed_lists.iter().copied().map(Some));
         for (seed_list, id) in admin_seed_lists.zip(1..) {
             users.push(start_user(Role::Admin, &format!("user-{id}"), seed_list)?);
         }
@@ -172,22 +196,35 @@ impl Cluster {
         }
 
         authority_machine.crash(Crash::Process, || {});
-        let cluster =
-            Cluster { metadata, storage, gateways, client_keys: client_keys.take(), authority: Rc::new(authority) };
+        let cluster = Cluster {
+            metadata,
+            storage,
+            gateways,
+            client_keys: client_keys.take(),
+            authority: Rc::new(authority),
+        };
         Ok((cluster, users))
     }
 
     /// Issues a key and a certificate for an additional user.
     pub fn issue_client(&mut self, name: &str, now: WallTime) -> Result<Identity, AnyError> {
         let issued = self.authority.issue(Role::Client, name, CERTIFICATE_VALIDITY, now)?;
-        let identity = Identity::from_pem(self.authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)?;
-        self.client_keys.push((identity.key_id(), KeyHolder { role: Role::Client, name: name.to_owned(), host: None }));
+        let identity = Identity::from_pem(
+            self.authority.certificate_pem(),
+            &issued.certificate_pem,
+            &issued.key_pem,
+        )?;
+        self.client_keys.push((
+            identity.key_id(),
+            KeyHolder { role: Role::Client, name: name.to_owned(), host: None },
+        ));
         Ok(identity)
     }
 
     /// Groups consecutive storage nodes into hosts. Takes effect at their next start.
     ///
-    /// Each node keeps its own address and disk. A host fault is injected into all of the host's nodes.
+    /// Each node keeps its own address and disk. A host fault is injected into all of the host's
+    /// nodes.
     pub fn share_hosts(&mut self, nodes_per_host: u64) {
         if nodes_per_host <= 1 {
             return;
@@ -208,7 +245,8 @@ impl Cluster {
     /// Returns all nodes on a node's host, including the node itself.
     pub fn neighbours(&self, node: NodeName) -> Result<Vec<NodeName>, AnyError> {
         let host = self.member(node)?.host();
-        let is_on_host = |member: &&Member| member.name() == node || (!host.is_empty() && member.host() == host);
+        let is_on_host =
+            |member: &&Member| member.name() == node || (!host.is_empty() && member.host() == host);
         Ok(self.members().filter(is_on_host).map(Member::name).collect())
     }
 
@@ -226,8 +264,15 @@ impl Cluster {
         index: usize,
         settings: ClusterSettings,
     ) -> Result<ClusterId, dfs_nodes::InitialiseError> {
-        let members = self.metadata.iter().map(|member| (member.settings.node, member.settings.listen)).collect();
-        let node = self.metadata[index].node.as_ref().expect("a cluster is initialised through a node that runs");
+        let members = self
+            .metadata
+            .iter()
+            .map(|member| (member.settings.node, member.settings.listen))
+            .collect();
+        let node = self.metadata[index]
+            .node
+            .as_ref()
+            .expect("a cluster is initialised through a node that runs");
         node.initialise(InitialiseCluster { members, settings }).await
     }
 
@@ -244,17 +289,21 @@ impl Cluster {
     }
 
     pub fn member(&self, name: NodeName) -> Result<&Member, AnyError> {
-        self.members().find(|member| member.name() == name).ok_or_else(|| format!("there is no {name}").into())
+        self.members()
+            .find(|member| member.name() == name)
+            .ok_or_else(|| format!("there is no {name}").into())
     }
 
     pub fn member_mut(&mut self, name: NodeName) -> Result<&mut Member, AnyError> {
-        self.members_mut().find(|member| member.name() == name).ok_or_else(|| format!("there is no {name}").into())
+        self.members_mut()
+            .find(|member| member.name() == name)
+            .ok_or_else(|| format!("there is no {name}").into())
     }
 
     /// Describes the cluster's first problem, or returns `None` if it is healthy.
     ///
-    /// In a healthy cluster all nodes are alive, all metadata nodes have applied the same log entries, and no chunk
-    /// lacks replicas.
+    /// In a healthy cluster all nodes are alive, all metadata nodes have applied the same log
+    /// entries, and no chunk lacks replicas.
     pub async fn find_problem(&self, user: &User) -> Option<String> {
         let status = match user.client().admin().status().await {
             Ok(status) => status,
@@ -280,17 +329,26 @@ impl Cluster {
             return Some(format!("the cluster has {} metadata nodes", status.metadata_nodes));
         }
 
-        // Each metadata node must be registered at its current address, and have caught up with the leader.
+        // Each metadata node must be registered at its current address, and have caught up with the
+        // leader.
         for member in &self.metadata {
             match user.call(member, &WhoLeads {}).await {
-                Ok(leadership) if !leadership.members.iter().any(|peer| peer.address == member.settings.listen) => {
+                Ok(leadership)
+                    if !leadership
+                        .members
+                        .iter()
+                        .any(|peer| peer.address == member.settings.listen) =>
+                {
                     return Some(format!("{} is listed at another address", member.name()));
                 }
                 Ok(leadership) if leadership.applied >= status.applied => {}
                 Ok(leadership) => {
                     let node_index = leadership.applied;
                     let leader_index = status.applied;
-                    return Some(format!("{} has applied {node_index} of {leader_index} entries", member.name()));
+                    return Some(format!(
+                        "{} has applied {node_index} of {leader_index} entries",
+                        member.name()
+                    ));
                 }
                 Err(error) => return Some(format!("{} does not answer: {error}", member.name())),
             }
@@ -342,7 +400,8 @@ impl Cluster {
     pub async fn check_actors(&self, user: &User) -> Result<(), ClusterError> {
         for member in self.members() {
             let describe = async || user.call(member, &DescribeNode {}).await.ok();
-            let restarts = self.wait_for("a node that describes itself", describe).await?.actor_restarts;
+            let restarts =
+                self.wait_for("a node that describes itself", describe).await?.actor_restarts;
             if restarts > member.injected_panics() {
                 return Err(ClusterError::Restarted { name: member.name(), restarts });
             }
@@ -354,7 +413,12 @@ impl Cluster {
     /// Stops all nodes and users, and checks that no actor failed and no task leaked.
     ///
     /// `tasks_before` is the number of Tokio tasks before the nodes were started.
-    pub async fn shut_down(mut self, mut users: Vec<User>, tasks_before: usize, shutdown: Shutdown) -> Verdict {
+    pub async fn shut_down(
+        mut self,
+        mut users: Vec<User>,
+        tasks_before: usize,
+        shutdown: Shutdown,
+    ) -> Verdict {
         if let Some(user) = users.first() {
             self.check_actors(user).await.map_err(|error| Failure::crash(ACTORS_STAY, error))?;
         }

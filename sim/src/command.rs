@@ -1,6 +1,7 @@
 //! The command line of the simulator. Each command has a file of its own.
 //!
-//! A process runs only one seed, because libraries keep process-wide counters. The exit code shows how a run failed.
+//! A process runs only one seed, because libraries keep process-wide counters. The exit code shows
+//! how a run failed.
 
 pub(crate) mod build;
 mod duration;
@@ -72,8 +73,11 @@ impl CommandLine {
         };
 
         if hours.is_some() && !scenario.accepts_hours() {
-            let message = format!("--hours cannot be used with {}, whose length is fixed", scenario.name());
-            return Err(CommandLine::command().error(clap::error::ErrorKind::ArgumentConflict, message));
+            let message =
+                format!("--hours cannot be used with {}, whose length is fixed", scenario.name());
+            return Err(
+                CommandLine::command().error(clap::error::ErrorKind::ArgumentConflict, message)
+            );
         }
         Ok(line)
     }
@@ -81,8 +85,13 @@ impl CommandLine {
 
 /// Runs a command line, whose first argument is the program's name.
 ///
-/// `seed_thread` makes the calling thread draw its random bytes from a seed instead of the operating system. `version` identifies the build in reports.
-pub fn run(arguments: impl IntoIterator<Item = OsString>, seed_thread: fn(u64), version: &'static str) -> ExitCode {
+/// `seed_thread` makes the calling thread draw its random bytes from a seed instead of the
+/// operating system. `version` identifies the build in reports.
+pub fn run(
+    arguments: impl IntoIterator<Item = OsString>,
+    seed_thread: fn(u64),
+    version: &'static str,
+) -> ExitCode {
     build::STAMP.get_or_init(|| version);
 
     match CommandLine::read(arguments) {
@@ -138,7 +147,8 @@ mod tests {
             "dfs-sim run idle --hours 2",
             "dfs-sim run --scenario random --seed 1 --hours 2 --trace out --json --log info",
             "dfs-sim replay --seed 7",
-            "dfs-sim replay --seed 7 --scenario random --until 90s --only storage-1,12:3 --packets --trace out --build x",
+            "dfs-sim replay --seed 7 --scenario random --until 90s --only storage-1,12:3 \
+             --packets --trace out --build x",
             "dfs-sim sweep --seeds 0..500",
             "dfs-sim sweep --seeds 5..=9 --scenario random --jobs 2 --log log --twice 20 --json",
             "dfs-sim sweep --minutes 30",
@@ -161,8 +171,14 @@ mod tests {
             ("dfs-sim run --hours 0", "is not a number of hours"),
             ("dfs-sim run --hours many", "is not a number of hours"),
             ("dfs-sim run files --hours 2", "--hours cannot be used with files"),
-            ("dfs-sim replay --seed 1 --scenario leader-killed --hours 2", "--hours cannot be used with leader-killed"),
-            ("dfs-sim sweep --seeds 0..9 --scenario sizes --hours 2", "--hours cannot be used with sizes"),
+            (
+                "dfs-sim replay --seed 1 --scenario leader-killed --hours 2",
+                "--hours cannot be used with leader-killed",
+            ),
+            (
+                "dfs-sim sweep --seeds 0..9 --scenario sizes --hours 2",
+                "--hours cannot be used with sizes",
+            ),
             ("dfs-sim replay", "--seed <SEED>"),
             ("dfs-sim replay --seed 1 --until soon", "is not a duration"),
             ("dfs-sim sweep", "--seeds"),

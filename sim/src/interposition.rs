@@ -1,10 +1,11 @@
 //! Seeded random numbers for libraries that ask the operating system for randomness.
 //!
-//! The executable replaces the C functions `getrandom`, `getentropy` and `syscall`. On a seeded thread they return
-//! bytes from the seed. These bytes determine hash map keys, TLS, connection ids and election timeouts. Other threads
-//! and other system calls use the kernel as usual.
+//! The executable replaces the C functions `getrandom`, `getentropy` and `syscall`. On a seeded
+//! thread they return bytes from the seed. These bytes determine hash map keys, TLS, connection ids
+//! and election timeouts. Other threads and other system calls use the kernel as usual.
 //!
-//! Only the executable contains this module, because a library must not replace functions of the C library.
+//! Only the executable contains this module, because a library must not replace functions of the C
+//! library.
 
 #![allow(unsafe_code, reason = "system calls, and symbols of the C library, are unsafe by nature")]
 
@@ -53,7 +54,8 @@ pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c
         return 0;
     }
 
-    // SAFETY: the caller guarantees that the buffer is valid. Bytes have no invalid values, and `fill` only writes them.
+    // SAFETY: the caller guarantees that the buffer is valid. Bytes have no invalid values, and
+    // `fill` only writes them.
     if fill(unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length) }) {
         return length.cast_signed();
     }
@@ -80,8 +82,9 @@ pub unsafe extern "C" fn getentropy(buffer: *mut c_void, length: size_t) -> c_in
 /// Replaces the C library's `syscall`, to redirect `SYS_getrandom` to [`getrandom`].
 ///
 /// # Safety
-/// The arguments must be valid for the system call, as for syscall(2). C declares `syscall` as variadic, but on x86_64
-/// it receives its arguments in the same way as a function with a fixed number of arguments.
+/// The arguments must be valid for the system call, as for syscall(2). C declares `syscall` as
+/// variadic, but on x86_64 it receives its arguments in the same way as a function with a fixed
+/// number of arguments.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn syscall(
     number: libc::c_long,
@@ -105,7 +108,8 @@ pub unsafe extern "C" fn syscall(
 unsafe fn raw_syscall(number: libc::c_long, arguments: &[usize; 6]) -> ssize_t {
     let [a, b, c, d, e, f] = *arguments;
     let result: ssize_t;
-    // SAFETY: the caller guarantees that the arguments are valid. The kernel clobbers only rcx and r11.
+    // SAFETY: the caller guarantees that the arguments are valid. The kernel clobbers only rcx and
+    // r11.
     unsafe {
         std::arch::asm!("syscall", inlateout("rax") number as ssize_t => result, in("rdi") a, in("rsi") b, in("rdx") c,
             in("r10") d, in("r8") e, in("r9") f, lateout("rcx") _, lateout("r11") _, options(nostack));

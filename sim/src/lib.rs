@@ -2,11 +2,12 @@
 //!
 //! Time is virtual: it jumps ahead whenever all tasks wait.
 //!
-//! The simulator implements the interfaces that production nodes run on (`World`, `Disk`, `KeyValueStores`) and injects
-//! faults into them. The same seed gives the same trace, down to the bytes of every packet.
+//! The simulator implements the interfaces that production nodes run on (`World`, `Disk`,
+//! `KeyValueStores`) and injects faults into them. The same seed gives the same trace, down to the
+//! bytes of every packet.
 //!
-//! This library contains no production behaviour. It does not seed the operating system's randomness either: only the
-//! executable does that.
+//! This library contains no production behaviour. It does not seed the operating system's
+//! randomness either: only the executable does that.
 
 #![cfg(simulator)]
 

@@ -16,7 +16,8 @@ fn main() -> ExitCode {
 #[cfg(not(simulator))]
 fn main() -> ExitCode {
     eprintln!(
-        "error: this build has no simulator, because that replaces system calls and knows them only for Linux on x86-64"
+        "error: this build has no simulator, because that replaces system calls and knows them \
+         only for Linux on x86-64"
     );
     ExitCode::FAILURE
 }

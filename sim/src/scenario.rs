@@ -69,7 +69,8 @@ impl Scenario {
     /// Returns all scenarios that `dfs-sim list` shows.
     #[must_use]
     pub fn all() -> Vec<Scenario> {
-        let scripted_tests = ScriptedScenario::all().into_iter().map(|scripted| Scenario::Scripted(scripted.name()));
+        let scripted_tests =
+            ScriptedScenario::all().into_iter().map(|scripted| Scenario::Scripted(scripted.name()));
         let component_tests = [Scenario::Reports, Scenario::Calls, Scenario::Seams];
         let cluster_tests = [
             Scenario::RandomRun,
@@ -112,25 +113,44 @@ impl Scenario {
     #[must_use]
     pub fn description(self) -> &'static str {
         match self {
-            Scenario::RandomRun => "A random cluster with random users and faults keeps every guarantee.",
+            Scenario::RandomRun => {
+                "A random cluster with random users and faults keeps every guarantee."
+            }
             Scenario::Machines => {
-                "Machines join, change disks and leave through power cuts, and release no needed disk."
+                "Machines join, change disks and leave through power cuts, and release no needed \
+                 disk."
             }
-            Scenario::Idle => "A cluster without work keeps its leader and its nodes, for an hour or for --hours.",
-            Scenario::Mirrors => "A mirror equals its source through faults, switches, failbacks and recoveries.",
-            Scenario::MirrorSpeed => "A mirror copies 100 MiB or 500 small files a second over a round trip of 80 ms.",
+            Scenario::Idle => {
+                "A cluster without work keeps its leader and its nodes, for an hour or for --hours."
+            }
+            Scenario::Mirrors => {
+                "A mirror equals its source through faults, switches, failbacks and recoveries."
+            }
+            Scenario::MirrorSpeed => {
+                "A mirror copies 100 MiB or 500 small files a second over a round trip of 80 ms."
+            }
             Scenario::MirrorLateRun => {
-                "A run that has missed a round of a mirror keeps that snapshot, and reports no false error."
+                "A run that has missed a round of a mirror keeps that snapshot, and reports no \
+                 false error."
             }
-            Scenario::MirrorHeldSnapshots => "A resync fails while holds prevent a new snapshot, and then catches up.",
-            Scenario::MirrorLostBase => "A mirror whose source lacks the common snapshot says so, and can be resynced.",
+            Scenario::MirrorHeldSnapshots => {
+                "A resync fails while holds prevent a new snapshot, and then catches up."
+            }
+            Scenario::MirrorLostBase => {
+                "A mirror whose source lacks the common snapshot says so, and can be resynced."
+            }
             Scenario::Erasure => {
-                "Erasure coding goes on and off through faults, drains and recoveries, and loses nothing."
+                "Erasure coding goes on and off through faults, drains and recoveries, and loses \
+                 nothing."
             }
-            Scenario::Scripted(name) => ScriptedScenario::named(name).map_or("", |scripted| scripted.sentence()),
+            Scenario::Scripted(name) => {
+                ScriptedScenario::named(name).map_or("", |scripted| scripted.sentence())
+            }
             Scenario::Reports => "Metadata refuses reports of replicas that cannot exist.",
             Scenario::Calls => "Nodes call each other over a bad network while some of them crash.",
-            Scenario::Seams => "Machines use every simulated part and every source of randomness, and lose power.",
+            Scenario::Seams => {
+                "Machines use every simulated part and every source of randomness, and lose power."
+            }
             Scenario::Failing(_) => "Fails, to test how failures are reported.",
             Scenario::Leak(_) => "Breaks determinism, to test that this is detected.",
         }
@@ -162,9 +182,11 @@ impl Scenario {
     #[must_use]
     pub fn world(self) -> WorldSettings {
         match self {
-            Scenario::RandomRun | Scenario::Machines | Scenario::Scripted(_) | Scenario::Calls | Scenario::Seams => {
-                WorldSettings { link: Link::lossy(), ..WorldSettings::default() }
-            }
+            Scenario::RandomRun
+            | Scenario::Machines
+            | Scenario::Scripted(_)
+            | Scenario::Calls
+            | Scenario::Seams => WorldSettings { link: Link::lossy(), ..WorldSettings::default() },
             Scenario::Idle
             | Scenario::Mirrors
             | Scenario::MirrorSpeed
@@ -190,7 +212,9 @@ impl Scenario {
             Scenario::Mirrors => crate::scenario::mirrors::play(world).await,
             Scenario::MirrorSpeed => crate::scenario::mirrors::speed::play(world).await,
             Scenario::MirrorLateRun => crate::scenario::mirrors::late_run::play(world).await,
-            Scenario::MirrorHeldSnapshots => crate::scenario::mirrors::held_snapshots::play(world).await,
+            Scenario::MirrorHeldSnapshots => {
+                crate::scenario::mirrors::held_snapshots::play(world).await
+            }
             Scenario::MirrorLostBase => crate::scenario::mirrors::lost_base::play(world).await,
             Scenario::Erasure => crate::scenario::erasure::play(world).await,
             Scenario::Scripted(name) => match ScriptedScenario::named(name) {

@@ -1,8 +1,8 @@
 //! The simulated world: a network and machines, all determined by one seed.
 //!
-//! A [`Machine`] outlives its processes: it keeps its address, wall clock, disk and key-value stores. Each boot returns
-//! new [`MachineResources`]. A crash first disables these resources, so that destructors can neither send nor write,
-//! and then kills the tasks.
+//! A [`Machine`] outlives its processes: it keeps its address, wall clock, disk and key-value
+//! stores. Each boot returns new [`MachineResources`]. A crash first disables these resources, so
+//! that destructors can neither send nor write, and then kills the tasks.
 
 pub(crate) mod clock;
 pub mod disk;
@@ -57,7 +57,10 @@ impl SimWorld {
     /// Creates a world without machines. Call this function inside a runtime with paused time.
     pub fn new(seed: u64, settings: WorldSettings, trace: Trace) -> SimWorld {
         let seed = Seed::new(seed);
-        let scope = Scope::new("simulation", Arc::new(SimOffload::new(seed.fork("simulation"), settings.work)));
+        let scope = Scope::new(
+            "simulation",
+            Arc::new(SimOffload::new(seed.fork("simulation"), settings.work)),
+        );
         let network = SimNetwork::new(&scope, seed.fork("network"), settings.link, trace.clone());
         SimWorld { seed, settings, trace, scope, network, tally: Tally::default(), machines: 0 }
     }
@@ -167,13 +170,20 @@ impl MachineSnapshot {
 impl Machine {
     /// Returns an empty, switched-off machine on which a copy of this one can run.
     ///
-    /// All copies of a machine share one address, which no other machine has. `number` determines the copy's random numbers.
+    /// All copies of a machine share one address, which no other machine has. `number` determines
+    /// the copy's random numbers.
     pub fn duplicate(&self, number: u64) -> Machine {
-        let IpAddr::V4(address) = self.address else { unreachable!("machines have IPv4 addresses") };
+        let IpAddr::V4(address) = self.address else {
+            unreachable!("machines have IPv4 addresses")
+        };
         let [_, second, third, fourth] = address.octets();
         let address = IpAddr::V4(Ipv4Addr::new(11, second, third, fourth));
 
-        Machine { name: format!("{}-copy", self.name), address, ..self.beside(&format!("copy {number}")) }
+        Machine {
+            name: format!("{}-copy", self.name),
+            address,
+            ..self.beside(&format!("copy {number}"))
+        }
     }
 
     /// Returns a switched-off machine with the same address as this one, but its own disk.
@@ -228,12 +238,14 @@ impl Machine {
     ///
     /// If the machine is already off, a power cut still loses unsynced data.
     ///
-    /// `kill_root` must stop anything that would outlive the machine's tasks, such as a root actor. It runs once the machine can
-    /// no longer send or write. The tasks exit when the runtime next polls them.
+    /// `kill_root` must stop anything that would outlive the machine's tasks, such as a root actor.
+    /// It runs once the machine can no longer send or write. The tasks exit when the runtime next
+    /// polls them.
     pub fn crash(&mut self, crash: Crash, kill_root: impl FnOnce()) {
         self.trace.record("crash", format_args!("{} {crash:?}", self.name));
 
-        // Cut off the network and the storage first, so that destructors can neither send nor write.
+        // Cut off the network and the storage first, so that destructors can neither send nor
+        // write.
         let running = self.running.take();
         if let Some((host, _)) = &running {
             host.fence();
@@ -250,8 +262,9 @@ impl Machine {
 
     /// Suspends the machine, as SIGSTOP does.
     ///
-    /// Tasks and blocking jobs stop, and sockets only buffer incoming packets. Actors' message loops keep running, because the ractor library owns them. That has little effect, because only
-    /// tasks use the network and the disk.
+    /// Tasks and blocking jobs stop, and sockets only buffer incoming packets. Actors' message
+    /// loops keep running, because the ractor library owns them. That has little effect, because
+    /// only tasks use the network and the disk.
     pub fn pause(&self) {
         if let Some(process) = self.process() {
             self.trace.record("pause", format_args!("{}", self.name));
@@ -299,7 +312,10 @@ impl Machine {
     /// # Panics
     /// If the machine is running.
     pub fn wipe(&self) {
-        self.restore(&MachineSnapshot { disk: SimDisk::new(Seed::new(0)), stores: ModelStores::default() });
+        self.restore(&MachineSnapshot {
+            disk: SimDisk::new(Seed::new(0)),
+            stores: ModelStores::default(),
+        });
     }
 
     /// Changes how long blocking work takes on this machine.
@@ -311,7 +327,10 @@ impl Machine {
     /// Moves the machine's wall clock forward by `ms` milliseconds, or back if `ms` is negative.
     pub fn jump_clock(&self, ms: i64) {
         self.wall_clock.jump_ms(ms);
-        self.trace.record("clock", format_args!("{} {ms:+} ms, {:+} ms in all", self.name, self.wall_clock.skew_ms()));
+        self.trace.record(
+            "clock",
+            format_args!("{} {ms:+} ms, {:+} ms in all", self.name, self.wall_clock.skew_ms()),
+        );
     }
 
     /// Returns the number of the machine's live tasks.
@@ -422,7 +441,9 @@ mod tests {
             let mut metas = [RecvMeta::default()];
             loop {
                 let mut next = [IoSliceMut::new(&mut buffer)];
-                std::future::poll_fn(|cx| socket.poll_recv(cx, &mut next, &mut metas)).await.unwrap();
+                std::future::poll_fn(|cx| socket.poll_recv(cx, &mut next, &mut metas))
+                    .await
+                    .unwrap();
                 count.fetch_add(1, Ordering::Relaxed);
             }
         });
@@ -435,7 +456,13 @@ mod tests {
         worker.post(move || count.fetch_add(1, Ordering::Relaxed), |_| {});
         for _ in 0..3 {
             let destination = one.socket_address(9);
-            let packet = Transmit { destination, ecn: None, contents: b"packet", segment_size: None, src_ip: None };
+            let packet = Transmit {
+                destination,
+                ecn: None,
+                contents: b"packet",
+                segment_size: None,
+                src_ip: None,
+            };
             sender.try_send(&packet).unwrap();
         }
 

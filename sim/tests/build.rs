@@ -30,13 +30,23 @@ fn commit(files: &[(&str, &str)], tree: &str) -> Option<String> {
 fn the_commit_is_found_in_every_layout_of_a_git_directory() {
     let short_id = Some(ID[..10].to_owned());
     let line = format!("{ID}\n");
-    let packed_refs =
-        format!("# pack-refs with: peeled\n{} refs/heads/other\n{ID} refs/heads/main\n", ID.replace('0', "f"));
+    let packed_refs = format!(
+        "# pack-refs with: peeled\n{} refs/heads/other\n{ID} refs/heads/main\n",
+        ID.replace('0', "f")
+    );
     let main = ("tree/.git/HEAD", "ref: refs/heads/main\n");
 
     assert_eq!(commit(&[("tree/.git/HEAD", &line)], "tree"), short_id, "a detached head");
-    assert_eq!(commit(&[main, ("tree/.git/refs/heads/main", &line)], "tree"), short_id, "a loose reference");
-    assert_eq!(commit(&[main, ("tree/.git/packed-refs", &packed_refs)], "tree"), short_id, "a packed reference");
+    assert_eq!(
+        commit(&[main, ("tree/.git/refs/heads/main", &line)], "tree"),
+        short_id,
+        "a loose reference"
+    );
+    assert_eq!(
+        commit(&[main, ("tree/.git/packed-refs", &packed_refs)], "tree"),
+        short_id,
+        "a packed reference"
+    );
 
     let worktree_files = [
         ("tree/.git", "gitdir: ../all/.git/worktrees/tree\n"),

@@ -70,7 +70,9 @@ async fn write_until_the_power_is_cut(seed: Seed, site: &Site, first_chunk: u64)
         scope.spawn_request(async move {
             for number in (first_chunk + writer..first_chunk + CHUNKS).step_by(WRITERS as usize) {
                 let bytes = conformance::content(number, length(number));
-                conformance::put(&store, conformance::chunk(number), Epoch(1), &bytes).await.unwrap();
+                conformance::put(&store, conformance::chunk(number), Epoch(1), &bytes)
+                    .await
+                    .unwrap();
                 sealed_chunks.lock().push(number);
             }
         });
@@ -102,14 +104,19 @@ async fn sealed_chunks_survive_power_cuts() {
         let site = Site::new(seed);
         let mut sealed_chunks = Vec::new();
         for cut in 0..CUTS {
-            sealed_chunks
-                .extend(write_until_the_power_is_cut(seed.fork(&format!("cut {cut}")), &site, cut * 100).await);
+            sealed_chunks.extend(
+                write_until_the_power_is_cut(seed.fork(&format!("cut {cut}")), &site, cut * 100)
+                    .await,
+            );
 
             // Check the chunks of all rounds so far. Only unsealed chunks may be missing.
             let store = conformance::open(site.place()).await;
             for chunk in (0..=cut).flat_map(|cut| cut * 100..cut * 100 + CHUNKS) {
                 match conformance::get(&store, conformance::chunk(chunk), Epoch(1)).await {
-                    Ok(bytes) => assert!(bytes == conformance::content(chunk, length(chunk)), "seed {number}: {chunk}"),
+                    Ok(bytes) => assert!(
+                        bytes == conformance::content(chunk, length(chunk)),
+                        "seed {number}: {chunk}"
+                    ),
                     Err(error) => {
                         assert!(
                             !sealed_chunks.contains(&chunk),
@@ -124,5 +131,8 @@ async fn sealed_chunks_survive_power_cuts() {
         survivor_count += sealed_chunks.len();
     }
 
-    assert!(survivor_count > 0 && loss_count > 0, "{survivor_count} survived, {loss_count} were lost");
+    assert!(
+        survivor_count > 0 && loss_count > 0,
+        "{survivor_count} survived, {loss_count} were lost"
+    );
 }

@@ -36,7 +36,8 @@ impl RunOutput {
 
 /// Runs a command line in `directory`.
 fn run_in(directory: &Path, line: &str) -> RunOutput {
-    let output = Command::new(PROGRAM).args(line.split_whitespace()).current_dir(directory).output();
+    let output =
+        Command::new(PROGRAM).args(line.split_whitespace()).current_dir(directory).output();
     output.expect("the simulator starts").into()
 }
 
@@ -61,14 +62,18 @@ fn scenarios_can_be_skipped() {
         .map(dfs_sim::scenario::scripted::ScriptedScenario::name)
         .collect::<Vec<_>>();
     let others: Vec<&str> = names.into_iter().filter(|name| *name != "listing").collect();
-    assert_eq!(run(&format!("scenarios --skip {}", others.join(" "))).stdout, "1 of 1 scenarios succeeded\n");
+    assert_eq!(
+        run(&format!("scenarios --skip {}", others.join(" "))).stdout,
+        "1 of 1 scenarios succeeded\n"
+    );
     assert_eq!(run("stories --skip no-such-scenario").code, Some(2));
 }
 
 #[test]
 fn the_commands_of_the_readme_succeed() {
     let lines = include_str!("../../README.md").lines();
-    let commands: Vec<&str> = lines.filter_map(|line| Some(line.split_once("-p dfs-sim -- ")?.1)).collect();
+    let commands: Vec<&str> =
+        lines.filter_map(|line| Some(line.split_once("-p dfs-sim -- ")?.1)).collect();
     assert!(!commands.is_empty());
 
     for command in commands {
@@ -99,7 +104,10 @@ fn a_run_prints_one_line_of_json() {
     ] {
         assert!(json.get(key).is_some(), "{key} is not in {json}");
     }
-    assert_eq!((&json["held"], &json["scenario"], &json["seed"]), (&true.into(), &"calls".into(), &3.into()));
+    assert_eq!(
+        (&json["held"], &json["scenario"], &json["seed"]),
+        (&true.into(), &"calls".into(), &3.into())
+    );
 }
 
 #[test]
@@ -117,9 +125,16 @@ fn every_kind_of_failure_has_its_exit_code() {
         let output = run(&format!("run --json --seed 5 --scenario {scenario}"));
         let json = output.json();
         assert_eq!(output.code, Some(code), "{scenario}: {}", output.stderr);
-        assert_eq!((&json["held"], &json["failure"]["kind"]), (&false.into(), &kind.into()), "{scenario}");
+        assert_eq!(
+            (&json["held"], &json["failure"]["kind"]),
+            (&false.into(), &kind.into()),
+            "{scenario}"
+        );
         if scenario.starts_with("fail-") {
-            assert_eq!(json["operations"]["count"]["done"], 30, "{scenario}: a failed run has counts");
+            assert_eq!(
+                json["operations"]["count"]["done"], 30,
+                "{scenario}: a failed run has counts"
+            );
             assert_eq!(json["faults"]["proof"], 1);
         }
     }
@@ -129,7 +144,11 @@ fn every_kind_of_failure_has_its_exit_code() {
 fn a_failure_is_explained_and_its_trace_is_saved() {
     let directory = tempfile::tempdir().expect("a directory");
     let output = run_in(directory.path(), "run --scenario fail-correctness --seed 7");
-    assert!(output.stdout.ends_with("FAILED: correctness: the proof is right: it says \"no\"\n"), "{}", output.stdout);
+    assert!(
+        output.stdout.ends_with("FAILED: correctness: the proof is right: it says \"no\"\n"),
+        "{}",
+        output.stdout
+    );
     for text in [
         "correctness failure of seed 7 of fail-correctness, build ",
         "broken   the proof is right",
@@ -141,7 +160,8 @@ fn a_failure_is_explained_and_its_trace_is_saved() {
     }
     assert_eq!(output.stderr.matches("\"quoted\"").count(), 20, "the last lines are shown");
 
-    let trace = std::fs::read_to_string(directory.path().join("dfs-sim-fail-correctness-7.trace")).expect("a trace");
+    let trace = std::fs::read_to_string(directory.path().join("dfs-sim-fail-correctness-7.trace"))
+        .expect("a trace");
     assert_eq!(trace.lines().count(), 30, "the whole trace is saved");
 
     let output = run_in(directory.path(), "run --scenario fail-liveness --seed 7 --trace here");
@@ -162,7 +182,9 @@ fn an_unknown_scenario_lists_the_known_ones_and_runs_nothing() {
         let output = run(command);
         assert_eq!(output.code, Some(2));
         assert!(
-            output.stderr.contains("there is no scenario \"nonsense\"; there are: random, machines, idle, "),
+            output
+                .stderr
+                .contains("there is no scenario \"nonsense\"; there are: random, machines, idle, "),
             "{}",
             output.stderr
         );
@@ -174,7 +196,10 @@ fn an_unknown_scenario_lists_the_known_ones_and_runs_nothing() {
 
 /// Extracts the trace hash from a run's output.
 fn hash(page: &str) -> &str {
-    let line = page.lines().find(|line| line.starts_with("trace  ")).unwrap_or_else(|| panic!("no hash in\n{page}"));
+    let line = page
+        .lines()
+        .find(|line| line.starts_with("trace  "))
+        .unwrap_or_else(|| panic!("no hash in\n{page}"));
     line.trim_start_matches("trace").trim()
 }
 
@@ -190,7 +215,9 @@ fn the_replay_line_of_a_failure_replays_it_to_the_same_trace() {
     assert_eq!(replay.stdout.matches(" count ").count(), 30);
 
     let other_build = run("replay --scenario fail-liveness --seed 11 --build another");
-    assert!(other_build.stderr.starts_with("warning: the seed failed on build another, and this is"));
+    assert!(
+        other_build.stderr.starts_with("warning: the seed failed on build another, and this is")
+    );
     assert_eq!(hash(&other_build.stderr), failed_run["trace"]);
 }
 
@@ -204,29 +231,48 @@ fn a_replay_shows_the_logs_of_nodes_without_changing_the_run() {
         "packets and debug lines are shown without changing the run"
     );
 
-    let lines: Vec<Vec<&str>> = full_replay.stdout.lines().map(|line| line.split_whitespace().collect()).collect();
+    let lines: Vec<Vec<&str>> =
+        full_replay.stdout.lines().map(|line| line.split_whitespace().collect()).collect();
     assert!(lines.iter().any(|line| line[2] == "send"));
     let has_log_line = |node: &str, actor: &str, text: &str| {
-        lines.iter().any(|line| line[1] == node && line[2] == actor && line[3..].join(" ").starts_with(text))
+        lines.iter().any(|line| {
+            line[1] == node && line[2] == actor && line[3..].join(" ").starts_with(text)
+        })
     };
-    assert!(has_log_line("storage-1", "HeartbeatActor", "info: registered with the cluster"), "{}", full_replay.stdout);
+    assert!(
+        has_log_line("storage-1", "HeartbeatActor", "info: registered with the cluster"),
+        "{}",
+        full_replay.stdout
+    );
     let message = "info: storage node 1 changed from unknown to alive";
-    assert!(["metadata-1", "metadata-2", "metadata-3"].iter().any(|node| has_log_line(node, "NodeWatcher", message)));
+    assert!(["metadata-1", "metadata-2", "metadata-3"].iter().any(|node| has_log_line(
+        node,
+        "NodeWatcher",
+        message
+    )));
 
-    let partial_replay = run("replay --scenario files --seed 2 --only storage-1,NodeWatcher --until 8s");
-    assert!(partial_replay.stderr.contains("passed until it was ended at 8.0 s"), "{}", partial_replay.stderr);
+    let partial_replay =
+        run("replay --scenario files --seed 2 --only storage-1,NodeWatcher --until 8s");
+    assert!(
+        partial_replay.stderr.contains("passed until it was ended at 8.0 s"),
+        "{}",
+        partial_replay.stderr
+    );
     assert_eq!(partial_replay.code, Some(0));
     assert!(partial_replay.stdout.lines().count() > 1);
     for line in partial_replay.stdout.lines() {
         assert!(line.contains("storage-1") || line.contains("NodeWatcher"), "{line}");
-        assert!(line.split_whitespace().next().expect("a time").parse::<f64>().expect("a time") <= 8.0);
+        assert!(
+            line.split_whitespace().next().expect("a time").parse::<f64>().expect("a time") <= 8.0
+        );
     }
 }
 
 #[test]
 fn a_sweep_resumes_from_its_log_and_lists_failures() {
     let directory = tempfile::tempdir().expect("a directory");
-    let sweep = |line: &str| run_in(directory.path(), &format!("sweep --log log --json {line}")).json();
+    let sweep =
+        |line: &str| run_in(directory.path(), &format!("sweep --log log --json {line}")).json();
 
     let first = sweep("--seeds 0..3 --scenario seams --twice 50");
     assert_eq!(
@@ -235,17 +281,23 @@ fn a_sweep_resumes_from_its_log_and_lists_failures() {
     );
 
     let second = sweep("--seeds 0..5 --scenario seams");
-    assert_eq!((&second["seeds"], &second["held"], &second["resumed"]), (&5.into(), &5.into(), &3.into()));
+    assert_eq!(
+        (&second["seeds"], &second["held"], &second["resumed"]),
+        (&5.into(), &5.into(), &3.into())
+    );
 
     let log = std::fs::read_to_string(directory.path().join("log")).expect("a log");
     let mut seeds: Vec<u64> = log
         .lines()
-        .map(|line| serde_json::from_str::<Value>(line).expect("JSON")["seed"].as_u64().expect("a seed"))
+        .map(|line| {
+            serde_json::from_str::<Value>(line).expect("JSON")["seed"].as_u64().expect("a seed")
+        })
         .collect();
     seeds.sort_unstable();
     assert_eq!(seeds, [0, 1, 2, 3, 4], "no seed runs twice");
 
-    let failed_sweep = run_in(directory.path(), "sweep --log log --seeds 0..2 --scenario fail-correctness");
+    let failed_sweep =
+        run_in(directory.path(), "sweep --log log --seeds 0..2 --scenario fail-correctness");
     assert_eq!(failed_sweep.code, Some(1));
     for text in [
         "\nfailed        2\n  correctness 2\n",
@@ -278,7 +330,8 @@ fn an_interrupted_sweep_keeps_its_log_and_ends_its_processes() {
         assert!(now < deadline, "the sweep makes progress");
     }
 
-    let kill_status = Command::new("kill").args(["-INT", &child.id().to_string()]).status().expect("kill runs");
+    let kill_status =
+        Command::new("kill").args(["-INT", &child.id().to_string()]).status().expect("kill runs");
     assert!(kill_status.success());
 
     let output = RunOutput::from(child.wait_with_output().expect("it ends"));
@@ -293,5 +346,9 @@ fn the_list_has_no_scenarios_that_test_the_simulator() {
     assert!(!listing.stdout.contains("fail-") && !listing.stdout.contains("leak-"));
 
     let json = run("list --json").json();
-    assert!(json["scenarios"]["random"].is_string() && json["faults"].is_object() && json["invariants"].is_object());
+    assert!(
+        json["scenarios"]["random"].is_string()
+            && json["faults"].is_object()
+            && json["invariants"].is_object()
+    );
 }

@@ -70,7 +70,9 @@ async fn sweep_twice(scenario: &str) -> SweepTotal {
 
     let seeds = "9..10".parse().expect("a range of seeds");
     let settings = SweepSettings { launch, seeds, duration: None, jobs: 1, twice_percent: 10 };
-    let outcome = sweeper::run(&settings, &mut SweepLog::default(), &mut Unwatched, std::future::pending()).await;
+    let outcome =
+        sweeper::run(&settings, &mut SweepLog::default(), &mut Unwatched, std::future::pending())
+            .await;
     outcome.expect("processes start")
 }
 
@@ -84,10 +86,18 @@ fn runtime() -> tokio::runtime::Runtime {
 fn assert_detected(scenario: &str) {
     let total = runtime().block_on(sweep_twice(scenario));
     let failure = &total.failures[&9];
-    assert_eq!((failure.kind.as_str(), total.exit_code()), (sweeper::DETERMINISM, 4), "{scenario}: {failure}");
-    let differing_lines: Vec<&str> = failure.detail.lines().filter(|line| line.contains(scenario)).collect();
+    assert_eq!(
+        (failure.kind.as_str(), total.exit_code()),
+        (sweeper::DETERMINISM, 4),
+        "{scenario}: {failure}"
+    );
+    let differing_lines: Vec<&str> =
+        failure.detail.lines().filter(|line| line.contains(scenario)).collect();
     let [one, another] = differing_lines[..] else { panic!("{scenario}: {failure}") };
-    assert!(one.trim_start().starts_with("one ") && another.trim_start().starts_with("another "), "{failure}");
+    assert!(
+        one.trim_start().starts_with("one ") && another.trim_start().starts_with("another "),
+        "{failure}"
+    );
     assert_ne!(one.split_once(scenario), another.split_once(scenario));
 }
 
@@ -151,5 +161,8 @@ fn a_deterministic_scenario_is_not_reported() {
 
     let total = runtime().block_on(sweep_twice("seams"));
     assert_eq!((total.held, total.repeated, total.exit_code()), (1, 1, 0));
-    assert_eq!(runtime().block_on(sweeper::divergence::find(&launch, 9)).expect("traces are read"), None);
+    assert_eq!(
+        runtime().block_on(sweeper::divergence::find(&launch, 9)).expect("traces are read"),
+        None
+    );
 }

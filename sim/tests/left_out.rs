@@ -12,5 +12,10 @@ fn a_build_without_the_simulator_says_why() {
     assert!(!output.status.success() && reason.contains("x86-64"), "{reason}");
 
     // Write to stderr directly, because the test harness hides the output of `eprintln!`.
-    write!(std::io::stderr(), "skipped all tests of the simulator: {}", reason.trim_start_matches("error: ")).unwrap();
+    write!(
+        std::io::stderr(),
+        "skipped all tests of the simulator: {}",
+        reason.trim_start_matches("error: ")
+    )
+    .unwrap();
 }

@@ -12,6 +12,10 @@ fn every_scenario_has_its_own_name_and_a_sentence() {
     assert_eq!(names.len(), scenarios.len());
 
     for scenario in scenarios {
-        assert!(scenario.sentence().ends_with('.') && scenario.sentence().contains(' '), "{}", scenario.name());
+        assert!(
+            scenario.sentence().ends_with('.') && scenario.sentence().contains(' '),
+            "{}",
+            scenario.name()
+        );
     }
 }

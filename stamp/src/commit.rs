@@ -20,7 +20,8 @@ pub struct Head {
 /// Finds the commit that is checked out in the git work tree at `root`.
 pub fn commit(root: &Path) -> Head {
     let mut files_read = Vec::new();
-    let commit = resolve_head(root, &mut files_read).map(|id| id[..COMMIT_DIGITS.min(id.len())].to_owned());
+    let commit =
+        resolve_head(root, &mut files_read).map(|id| id[..COMMIT_DIGITS.min(id.len())].to_owned());
     Head { commit, read: files_read }
 }
 
@@ -42,7 +43,8 @@ fn resolve_head(root: &Path, files_read: &mut Vec<PathBuf>) -> Option<String> {
         None => git_directory.clone(),
     };
 
-    // Read the reflog only to track it. A commit on a packed reference changes none of the other tracked files.
+    // Read the reflog only to track it. A commit on a packed reference changes none of the other
+    // tracked files.
     read_file(git_directory.join("logs/HEAD"));
 
     let head = read_file(git_directory.join("HEAD"))?;
@@ -61,7 +63,10 @@ fn resolve_head(root: &Path, files_read: &mut Vec<PathBuf>) -> Option<String> {
     }
 
     let packed_refs = read_file(common_directory.join("packed-refs"))?;
-    let (id, _) = packed_refs.lines().filter_map(|line| line.split_once(' ')).find(|(_, name)| *name == reference)?;
+    let (id, _) = packed_refs
+        .lines()
+        .filter_map(|line| line.split_once(' '))
+        .find(|(_, name)| *name == reference)?;
     if is_commit(id) { Some(id.to_owned()) } else { None }
 }
 

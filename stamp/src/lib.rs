@@ -1,6 +1,7 @@
 //! Stamps a program with its version and git commit.
 //!
-//! This is a macro, so that a new commit recompiles only the `main` that calls it. A build script would recompile the whole package.
+//! This is a macro, so that a new commit recompiles only the `main` that calls it. A build script
+//! would recompile the whole package.
 
 mod commit;
 
@@ -20,8 +21,13 @@ pub fn version(_input: TokenStream) -> TokenStream {
         version = format!("{version}+{commit}");
     }
 
-    // Include the git files as unused constants, so that Cargo recompiles the caller after a commit. They do not end up in the binary.
-    let includes: String = head.read.iter().map(|file| format!("const _: &[u8] = include_bytes!({file:?});")).collect();
+    // Include the git files as unused constants, so that Cargo recompiles the caller after a
+    // commit. They do not end up in the binary.
+    let includes: String = head
+        .read
+        .iter()
+        .map(|file| format!("const _: &[u8] = include_bytes!({file:?});"))
+        .collect();
 
     format!("{{ {includes} {version:?} }}").parse().expect("the expansion is valid Rust")
 }

@@ -1,8 +1,8 @@
 //! Actor slots: references to actors that stay valid when the actors restart.
 //!
-//! A ractor reference becomes invalid when its actor ends. Other code therefore refers to a slot. After each restart,
-//! the supervisor puts the new actor into the slot. Messages to a vacant slot fail at once. There is no global
-//! registry.
+//! A ractor reference becomes invalid when its actor ends. Other code therefore refers to a slot.
+//! After each restart, the supervisor puts the new actor into the slot. Messages to a vacant slot
+//! fail at once. There is no global registry.
 
 use dfs_core::refusal::Refusal;
 use ractor::{ActorRef, Message, RpcReplyPort};
@@ -31,7 +31,8 @@ impl From<AskError> for Refusal {
     }
 }
 
-/// A reference to an actor that stays valid when the actor restarts. Clones refer to the same actor.
+/// A reference to an actor that stays valid when the actor restarts. Clones refer to the same
+/// actor.
 pub struct ActorSlot<M>(Arc<watch::Sender<Option<ActorRef<M>>>>);
 
 impl<M: Message> ActorSlot<M> {
@@ -59,7 +60,8 @@ impl<M: Message> ActorSlot<M> {
 
     /// Sends a message to the actor and does not wait for a reply.
     ///
-    /// Mailboxes have no size limit, so senders must limit their messages, for example with permits.
+    /// Mailboxes have no size limit, so senders must limit their messages, for example with
+    /// permits.
     ///
     /// # Errors
     /// Returns the message if the actor is not running.
@@ -79,7 +81,8 @@ impl<M: Message> ActorSlot<M> {
     /// Sends a request to the actor and waits for the reply.
     ///
     /// # Errors
-    /// [`AskError::Vacant`] at once if the actor is not running; [`AskError::TimedOut`] at the deadline.
+    /// [`AskError::Vacant`] at once if the actor is not running; [`AskError::TimedOut`] at the
+    /// deadline.
     pub async fn ask<T: Send + 'static>(
         &self,
         request: impl FnOnce(RpcReplyPort<T>) -> M,

@@ -1,17 +1,18 @@
 //! Supervision: restarts failed actors, and stops all actors of a tree if restarts do not help.
 //!
-//! A supervisor owns the actors of one [`Tree`], its children. It starts them in order and stops them in reverse order.
-//! It gives up after more restarts than the tree's [`Intensity`] allows, or if a child fails to start. Then the process
-//! exits. The supervisors of Erlang/OTP work in the same way.
+//! A supervisor owns the actors of one [`Tree`], its children. It starts them in order and stops
+//! them in reverse order. It gives up after more restarts than the tree's [`Intensity`] allows, or
+//! if a child fails to start. Then the process exits. The supervisors of Erlang/OTP work in the
+//! same way.
 //!
-//! A child [with a back-off](Child::with_backoff) never makes its supervisor give up. [`DynamicChildren`] adds and
-//! removes children while the tree runs.
+//! A child [with a back-off](Child::with_backoff) never makes its supervisor give up.
+//! [`DynamicChildren`] adds and removes children while the tree runs.
 //!
-//! Each child is the owner of a [`Scope`], and fails when one of its background tasks does. Its log lines contain its
-//! name.
+//! Each child is the owner of a [`Scope`], and fails when one of its background tasks does. Its log
+//! lines contain its name.
 //!
-//! ractor itself has no restart strategies. Other code finds the children through [`ActorSlot`]s, not through ractor's
-//! global registry.
+//! ractor itself has no restart strategies. Other code finds the children through [`ActorSlot`]s,
+//! not through ractor's global registry.
 
 mod actor;
 mod child;
@@ -92,7 +93,8 @@ pub enum GaveUp {
 
 /// Adds and removes children while a tree runs. See [`Supervisor::start_dynamic`].
 ///
-/// The supervisor applies the changes in order, soon after the calls return. Calls have no effect unless the supervisor is running.
+/// The supervisor applies the changes in order, soon after the calls return. Calls have no effect
+/// unless the supervisor is running.
 #[derive(Clone, Debug, Default)]
 pub struct DynamicChildren(ActorSlot<SupervisorMessage>);
 
@@ -121,15 +123,22 @@ pub struct Supervisor {
 impl Supervisor {
     /// Starts all children of a tree in order. `status` then always shows their current state.
     ///
-    /// The background tasks of `scope` itself belong to the whole tree: if one fails, the supervisor gives up.
+    /// The background tasks of `scope` itself belong to the whole tree: if one fails, the
+    /// supervisor gives up.
     ///
     /// # Errors
-    /// Returns the reason if a child does not start. The children that were started before it are stopped again.
-    pub async fn start(scope: &Scope, tree: Tree, status: Arc<TreeStatus>) -> Result<Supervisor, GaveUp> {
+    /// Returns the reason if a child does not start. The children that were started before it are
+    /// stopped again.
+    pub async fn start(
+        scope: &Scope,
+        tree: Tree,
+        status: Arc<TreeStatus>,
+    ) -> Result<Supervisor, GaveUp> {
         Supervisor::start_dynamic(scope, tree, status, &DynamicChildren::default()).await
     }
 
-    /// Like [`Supervisor::start`], and connects `dynamic` to the tree before the first child starts.
+    /// Like [`Supervisor::start`], and connects `dynamic` to the tree before the first child
+    /// starts.
     ///
     /// # Errors
     /// As for [`Supervisor::start`].
@@ -141,11 +150,13 @@ impl Supervisor {
     ) -> Result<Supervisor, GaveUp> {
         let (report, ended) = watch::channel(None);
         let state = SupervisorState::new(tree, scope.clone(), report, status);
-        let supervisor = Named::new(SupervisorActor { slot: dynamic.0.clone() }, "supervisor", scope.clone());
+        let supervisor =
+            Named::new(SupervisorActor { slot: dynamic.0.clone() }, "supervisor", scope.clone());
 
         #[allow(clippy::disallowed_methods, reason = "only the supervisor spawns actors")]
         let (actor, _) = Actor::spawn(None, supervisor, state).await.map_err(|error| {
-            let own_failure = GaveUp::StartFailed { child: "supervisor".to_owned(), reason: reason(&error) };
+            let own_failure =
+                GaveUp::StartFailed { child: "supervisor".to_owned(), reason: reason(&error) };
             ended.borrow().clone().unwrap_or(own_failure)
         })?;
 
@@ -154,7 +165,8 @@ impl Supervisor {
 
     /// Waits until the supervisor gives up, and returns the reason.
     ///
-    /// The caller must then shut down the tree and the resources that its actors share. Never returns if the tree is stopped with [`Supervisor::stop`].
+    /// The caller must then shut down the tree and the resources that its actors share. Never
+    /// returns if the tree is stopped with [`Supervisor::stop`].
     pub async fn gave_up(&self) -> GaveUp {
         let mut reports = self.ended.clone();
         let reason = tokio::select! {
@@ -163,7 +175,8 @@ impl Supervisor {
             reason = reports.wait_for(Option::is_some) => reason.ok().and_then(|reason| reason.clone()),
         };
 
-        // If the supervisor exited without a reason, it was either stopped on purpose or it panicked.
+        // If the supervisor exited without a reason, it was either stopped on purpose or it
+        // panicked.
         match reason {
             Some(reason) => reason,
             None if self.is_dismissed.load(Ordering::Relaxed) => std::future::pending().await,

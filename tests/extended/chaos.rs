@@ -23,7 +23,8 @@ fn a_fault_is_measured_but_never_takes_a_last_copy() {
     let verdict = result(chaos(&cluster, &["corrupt", "storage-2", "--json"])).succeeds().stdout;
     let fault = &serde_json::from_str::<serde_json::Value>(&verdict).unwrap()["faults"][0];
     assert!(
-        fault["detected_ms"].is_u64() && fault["detected_ms"].as_u64() < fault["replicated_ms"].as_u64(),
+        fault["detected_ms"].is_u64()
+            && fault["detected_ms"].as_u64() < fault["replicated_ms"].as_u64(),
         "{verdict}"
     );
     assert_eq!(cluster.names(""), [""; 0]);

@@ -22,17 +22,22 @@ fn an_open_page_shows_the_death_and_the_return_of_a_node() {
     browser.wait_for("getComputedStyle(document.querySelector('.tiles')).display == 'grid'");
 
     // Set a variable and the focus. If both survive, the page has updated itself without a reload.
-    browser.wait_for("window.link = document.querySelector('.tabs [href=files]'), link.focus(), true");
+    browser
+        .wait_for("window.link = document.querySelector('.tabs [href=files]'), link.focus(), true");
 
     cluster.launcher(&["kill", "storage-2"]).succeeds();
-    browser.wait_for(&format!("{} && document.body.innerText.includes('storage-2 is dead')", verdict("Degraded")));
+    browser.wait_for(&format!(
+        "{} && document.body.innerText.includes('storage-2 is dead')",
+        verdict("Degraded")
+    ));
     cluster.launcher(&["restart", "storage-2"]).succeeds();
     browser.wait_for(&verdict("Healthy"));
     browser.wait_for("document.activeElement == window.link");
 
     // The file's name is shown as text, and not interpreted as HTML.
     browser.wait_for("link.click(), true");
-    browser.wait_for("document.querySelector('.entry')?.innerText == '<img src=x onerror=alert(1)>'");
+    browser
+        .wait_for("document.querySelector('.entry')?.innerText == '<img src=x onerror=alert(1)>'");
 
     drop(dashboard);
     browser.wait_for("document.body.innerText.includes('The dashboard does not respond')");

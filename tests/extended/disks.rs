@@ -21,7 +21,8 @@ fn two_processes_cannot_use_one_data_directory() {
     assert_eq!(cluster.get("a57"), b"the first process still works");
 }
 
-/// If a node starts while its disk is not mounted, it must not mistake the mount point for a new disk.
+/// If a node starts while its disk is not mounted, it must not mistake the mount point for a new
+/// disk.
 #[test]
 fn an_empty_data_directory_is_refused_unless_the_node_is_new() {
     let cluster = Cluster::start(3, 3);

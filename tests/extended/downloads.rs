@@ -10,7 +10,8 @@ use std::time::Duration;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// `--verify-only` reads every byte of a file and writes nothing. A damaged file has its own exit code.
+/// `--verify-only` reads every byte of a file and writes nothing. A damaged file has its own exit
+/// code.
 #[test]
 fn a_file_can_be_verified_without_writing_it() {
     let cluster = Cluster::start(1, 1);
@@ -18,7 +19,8 @@ fn a_file_can_be_verified_without_writing_it() {
     cluster.put("file", &content);
     let scratch = cluster.scratch();
     let verify = |arguments: &[&str]| {
-        let mut command = cluster.command(&[&["download", "-n", "file", "--verify-only"], arguments].concat());
+        let mut command =
+            cluster.command(&[&["download", "-n", "file", "--verify-only"], arguments].concat());
         command.current_dir(scratch.path());
         CommandResult::run(command)
     };
@@ -41,7 +43,10 @@ fn a_file_can_be_verified_without_writing_it() {
 
     let result = cluster.run(&["download", "-n", "unknown", "--json"]).fails(3, "unknown");
     let line: serde_json::Value = serde_json::from_str(&result.stdout).unwrap();
-    assert_eq!((&line["outcome"], &line["name"], &line["id"]), (&"failed".into(), &"unknown".into(), &().into()));
+    assert_eq!(
+        (&line["outcome"], &line["name"], &line["id"]),
+        (&"failed".into(), &"unknown".into(), &().into())
+    );
 
     // A range fails only if it includes the damaged block.
     verify(&["--range", "0-1000"]).succeeds();
@@ -70,10 +75,14 @@ fn a_directory_is_downloaded_and_failures_are_reported() {
 
     let result = get(&[]).succeeds();
     assert_eq!(result.stdout.lines().count(), 5, "four files and the total: {}", result.stdout);
-    let total: serde_json::Value = serde_json::from_str(result.stdout.lines().last().unwrap()).unwrap();
+    let total: serde_json::Value =
+        serde_json::from_str(result.stdout.lines().last().unwrap()).unwrap();
     assert_eq!((&total["done"], &total["failed"]), (&4.into(), &0.into()), "{total}");
     for (seed, relative_path) in [(0, "a"), (1, "b/c"), (2, "b/d e"), (3, "out/secret")] {
-        assert!(std::fs::read(target.join(relative_path)).unwrap() == content(seed), "{relative_path}");
+        assert!(
+            std::fs::read(target.join(relative_path)).unwrap() == content(seed),
+            "{relative_path}"
+        );
     }
     assert!(!target.join("not-below").exists());
 
@@ -99,7 +108,9 @@ fn a_directory_is_downloaded_and_failures_are_reported() {
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "nothing is written outside");
     assert!(partial_files(&target.join("b")).is_empty());
 
-    let verify = |directory: &str| cluster.run(&["download", "-r", directory, "--verify-only", "--timeout", "3s"]);
+    let verify = |directory: &str| {
+        cluster.run(&["download", "-r", directory, "--verify-only", "--timeout", "3s"])
+    };
     assert_eq!(verify("tree").code, 7);
     verify("trees").succeeds();
     verify("alone").fails(3, "no file below alone/");
@@ -113,19 +124,29 @@ fn many_small_files_are_downloaded_correctly() {
     let scratch = cluster.scratch();
     let count = 60_u32;
     for number in 0..count {
-        cluster.put(&format!("many/{}/{number}", number % 7), format!("content of {number}").as_bytes());
+        cluster.put(
+            &format!("many/{}/{number}", number % 7),
+            format!("content of {number}").as_bytes(),
+        );
     }
 
     let target = scratch.path().join("many");
     let mut command = cluster.command(&["download", "-r", "many/"]);
     command.current_dir(scratch.path());
     let result = CommandResult::run(command).succeeds();
-    assert!(result.stderr.contains(&format!("downloaded {count} files below many/")), "{}", result.stderr);
+    assert!(
+        result.stderr.contains(&format!("downloaded {count} files below many/")),
+        "{}",
+        result.stderr
+    );
 
     let path = |number: u32| target.join(format!("{}/{number}", number % 7));
     let check_all = || {
         for number in 0..count {
-            assert_eq!(std::fs::read_to_string(path(number)).unwrap(), format!("content of {number}"));
+            assert_eq!(
+                std::fs::read_to_string(path(number)).unwrap(),
+                format!("content of {number}")
+            );
         }
     };
     check_all();
@@ -134,14 +155,20 @@ fn many_small_files_are_downloaded_correctly() {
     std::fs::write(path(3), "CONTENT of 3").unwrap();
     std::fs::write(path(4), "shorter").unwrap();
     std::fs::remove_file(path(5)).unwrap();
-    let result = cluster.run(&["download", "-r", "many/", "-o", target.to_str().unwrap(), "--json"]).succeeds();
-    let total: serde_json::Value = serde_json::from_str(result.stdout.lines().last().unwrap()).unwrap();
+    let result = cluster
+        .run(&["download", "-r", "many/", "-o", target.to_str().unwrap(), "--json"])
+        .succeeds();
+    let total: serde_json::Value =
+        serde_json::from_str(result.stdout.lines().last().unwrap()).unwrap();
     assert_eq!((&total["done"], &total["unchanged"]), (&3.into(), &(count - 3).into()), "{total}");
     check_all();
 
     let download_one = |arguments: &[&str]| {
         cluster
-            .run(&[&["download", "-n", "many/1/1", "-o", path(1).to_str().unwrap()], arguments].concat())
+            .run(
+                &[&["download", "-n", "many/1/1", "-o", path(1).to_str().unwrap()], arguments]
+                    .concat(),
+            )
             .succeeds()
             .stderr
     };
@@ -170,13 +197,15 @@ fn a_client_that_was_stopped_for_a_while_continues() {
 
     let source = directories[0].path().join("source");
     std::fs::write(&source, bytes(64 * MIB, 83)).unwrap();
-    let upload = ["upload", "-f", source.to_str().unwrap(), "-n", "paused", "--chunk-size", "256KiB"];
+    let upload =
+        ["upload", "-f", source.to_str().unwrap(), "-n", "paused", "--chunk-size", "256KiB"];
     let upload = cluster.command(&upload).spawn().unwrap();
     wait_until("the upload is in progress", || cluster.json(&["status"])["open_uploads"] == 1);
     signal(&upload, Signal::STOP);
     continue_later(vec![upload]);
 
-    let copies: Vec<_> = directories.iter().map(|directory| directory.path().join("copy")).collect();
+    let copies: Vec<_> =
+        directories.iter().map(|directory| directory.path().join("copy")).collect();
     let pause = |copy: &PathBuf| pause_download_at(&cluster, "paused", copy, 1, &["--parallel=16"]);
     continue_later(copies.iter().map(pause).collect());
 

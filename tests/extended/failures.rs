@@ -20,7 +20,8 @@ use std::os::unix::fs::MetadataExt;
 
 /// Tests guarantees A23 and A24 (`docs/GUARANTEES.md`).
 ///
-/// With replication 3 and one node down, an upload succeeds. With two nodes down, uploads are refused and create no file. When the nodes return, they get the missing replicas.
+/// With replication 3 and one node down, an upload succeeds. With two nodes down, uploads are
+/// refused and create no file. When the nodes return, they get the missing replicas.
 #[test]
 fn success_is_never_reported_below_the_write_quorum() {
     let cluster = Cluster::start(1, 3);
@@ -67,10 +68,14 @@ async fn wrong_or_incomplete_chunks_are_refused_and_not_stored() {
     drop(aborted_write);
     assert_eq!(writer.held(0).await, None);
 
-    // Until the node has noticed that the first write was aborted, it refuses other writes of the same chunk.
+    // Until the node has noticed that the first write was aborted, it refuses other writes of the
+    // same chunk.
     let retry_deadline = deadline();
     let written = loop {
-        assert!(tokio::time::Instant::now() < retry_deadline, "the node notices the dropped stream in time");
+        assert!(
+            tokio::time::Instant::now() < retry_deadline,
+            "the node notices the dropped stream in time"
+        );
         match writer.write(0, &content, ChunkSums::of(&content)).await {
             Err(CallError::Refused(Refusal::WriteInProgress)) => tokio::task::yield_now().await,
             outcome => break outcome.unwrap(),
@@ -80,13 +85,18 @@ async fn wrong_or_incomplete_chunks_are_refused_and_not_stored() {
     assert_eq!(written.holders, [NodeId(1)]);
 
     let (_, answer) = writer.offer(0, other_content.len()).await.unwrap();
-    assert_eq!(answer, WriteAnswer::Held { checksum: written.checksum }, "the first content is kept");
+    assert_eq!(
+        answer,
+        WriteAnswer::Held { checksum: written.checksum },
+        "the first content is kept"
+    );
     assert_eq!(writer.held(0).await.map(|held| held.checksum), Some(written.checksum));
 }
 
 /// Tests guarantee A79 (`docs/GUARANTEES.md`).
 ///
-/// A client tampers with the placement that the metadata leader signed: it guesses another file's id, names another address as a replica, or uses another client's token.
+/// A client tampers with the placement that the metadata leader signed: it guesses another file's
+/// id, names another address as a replica, or uses another client's token.
 #[tokio::test]
 async fn a_client_can_only_use_the_chunks_that_metadata_has_assigned_to_it() {
     let cluster = Cluster::start(1, 3);
@@ -110,7 +120,12 @@ async fn a_client_can_only_use_the_chunks_that_metadata_has_assigned_to_it() {
     ] {
         let request = WriteChunk { placement, ..stranger.write_request(0, 1_000) };
         let outcome = stranger.send_offer(&request).await.map(|(_, answer)| answer);
-        assert_eq!(outcome, Err(CallError::Refused(Refusal::TokenInvalid)), "{:?}", request.placement);
+        assert_eq!(
+            outcome,
+            Err(CallError::Refused(Refusal::TokenInvalid)),
+            "{:?}",
+            request.placement
+        );
     }
 
     let outcome = stranger.begin_read(&read_request).await.map(|(_, answer)| answer);
@@ -170,12 +185,14 @@ async fn a_client_cannot_act_as_a_storage_node() {
     let cluster = Cluster::shared();
     let peer = TestPeer::new(&cluster, Role::Client, "impostor");
     let storage = destination(&cluster, "storage-1");
-    let chunk = ChunkId { blob: BlobId { number: BlobNumber(1_000_001), random: 1 }, index: ChunkIndex(0) };
+    let chunk =
+        ChunkId { blob: BlobId { number: BlobNumber(1_000_001), random: 1 }, index: ChunkIndex(0) };
     let token = Token { expires: ClusterTime(u64::MAX), mac: [0; 16] };
     let permit = CopyPermit::Order { checksum: ChunkSums::of(&[0; 10]).checksum(), token };
     let request = WriteReplica { chunk, epoch: Epoch::FIRST, length: 10, permit };
 
-    let mut exchange = peer.peers.open(&storage, ConnectionClass::Bulk, &request, deadline()).await.unwrap();
+    let mut exchange =
+        peer.peers.open(&storage, ConnectionClass::Bulk, &request, deadline()).await.unwrap();
     let answer: Result<WriteAnswer, _> = exchange.receive_message().await;
     assert!(matches!(answer, Err(CallError::Refused(Refusal::NotPermitted))), "{answer:?}");
 }
@@ -190,7 +207,8 @@ async fn a_stolen_storage_node_cannot_write_to_others() {
     let thief = TestPeer::new(&cluster, Role::Storage, "2");
     let chunk = writer.write_request(0, 10).chunk();
     let placement = writer.placement.clone();
-    let upload_permit = |name: &str| CopyPermit::Upload { client: name.to_owned(), placement: placement.clone() };
+    let upload_permit =
+        |name: &str| CopyPermit::Upload { client: name.to_owned(), placement: placement.clone() };
     let checksum = ChunkSums::of(&[0; 10]).checksum();
     let token = placement.tokens[0];
 
@@ -201,7 +219,8 @@ async fn a_stolen_storage_node_cannot_write_to_others() {
         (CopyPermit::Order { checksum, token }, Refusal::TokenInvalid),
     ] {
         let request = WriteReplica { chunk, epoch: placement.epoch, length: 10, permit };
-        let exchange = thief.peers.open(&writer.storage, ConnectionClass::Bulk, &request, deadline()).await;
+        let exchange =
+            thief.peers.open(&writer.storage, ConnectionClass::Bulk, &request, deadline()).await;
         let answer: Result<WriteAnswer, _> = exchange.unwrap().receive_message().await;
         assert_eq!(answer, Err(CallError::Refused(expected)));
     }

@@ -16,13 +16,23 @@ fn readers_of_an_overwritten_file_get_the_old_or_the_new_content() {
     let cluster = Cluster::shared();
     let scratch = cluster.scratch();
     let file = scratch.path().join("source");
-    // The file has so many chunks that the client requests their locations twice, the second time after the overwrite.
+    // The file has so many chunks that the client requests their locations twice, the second time
+    // after the overwrite.
     let old = bytes(65 * MIB + 5, 61);
     let new = bytes(9 * MIB + 3, 62);
     let overwrite = |content: &[u8]| {
         std::fs::write(&file, content).unwrap();
         let file = file.to_str().unwrap();
-        cluster.run(&["upload", "-f", file, "-n", "a06/over", "--chunk-size", "64KiB", "--overwrite"])
+        cluster.run(&[
+            "upload",
+            "-f",
+            file,
+            "-n",
+            "a06/over",
+            "--chunk-size",
+            "64KiB",
+            "--overwrite",
+        ])
     };
     overwrite(&old).succeeds();
 
@@ -39,7 +49,13 @@ fn readers_of_an_overwritten_file_get_the_old_or_the_new_content() {
 
     pipe.read_to_end(&mut received_bytes).unwrap();
     let result = CommandResult::wait(reader).succeeds();
-    assert!(received_bytes == old, "{} bytes were read of {}: {}", received_bytes.len(), old.len(), result.stderr);
+    assert!(
+        received_bytes == old,
+        "{} bytes were read of {}: {}",
+        received_bytes.len(),
+        old.len(),
+        result.stderr
+    );
 }
 
 /// Tests guarantee A6 (`docs/GUARANTEES.md`).
@@ -53,8 +69,16 @@ fn of_two_simultaneous_overwrites_the_last_one_wins() {
     let mut writers: Vec<_> = contents
         .iter()
         .map(|content| {
-            let mut upload =
-                cluster.command(&["upload", "-f", "-", "-n", "over", "--chunk-size", "64KiB", "--overwrite"]);
+            let mut upload = cluster.command(&[
+                "upload",
+                "-f",
+                "-",
+                "-n",
+                "over",
+                "--chunk-size",
+                "64KiB",
+                "--overwrite",
+            ]);
             let mut child = upload.stdin(Stdio::piped()).spawn().unwrap();
             child.stdin.as_mut().unwrap().write_all(&content[..200 * KIB]).unwrap();
             child

@@ -1,4 +1,5 @@
-//! Tests the short forms of commands, names of clusters, completion, and output on terminals and closed streams.
+//! Tests the short forms of commands, names of clusters, completion, and output on terminals and
+//! closed streams.
 
 use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, build, finish, this_build, wait_until};
 use std::io::{BufRead, BufReader, Write};
@@ -8,7 +9,8 @@ use tempfile::TempDir;
 
 /// Shell functions that every script can use.
 ///
-/// `is TEXT COMMAND…` checks a command's output, and `fails CODE TEXT COMMAND…` checks its exit code and error.
+/// `is TEXT COMMAND…` checks a command's output, and `fails CODE TEXT COMMAND…` checks its exit
+/// code and error.
 const PRELUDE: &str = r#"
     set -eEuo pipefail; trap 'echo "failed in line $LINENO: $BASH_COMMAND" >&2' ERR
     is() { local out; out=$("${@:2}"); [[ ${out//$'\n'/ } == "$1" ]] || { echo "${*:2}: $out" >&2; false; }; }
@@ -39,8 +41,13 @@ impl User {
         let home = self.home.path();
         let path = format!("{}/bin:{}", home.display(), std::env::var("PATH").unwrap());
 
-        command.current_dir(home).env("HOME", home).env("PATH", path).env("DFS_CLUSTER", self.cluster.path());
-        for name in ["XDG_CONFIG_HOME", "XDG_STATE_HOME", "NO_COLOR", "CLICOLOR", "CLICOLOR_FORCE"] {
+        command
+            .current_dir(home)
+            .env("HOME", home)
+            .env("PATH", path)
+            .env("DFS_CLUSTER", self.cluster.path());
+        for name in ["XDG_CONFIG_HOME", "XDG_STATE_HOME", "NO_COLOR", "CLICOLOR", "CLICOLOR_FORCE"]
+        {
             command.env_remove(name);
         }
         command
@@ -78,7 +85,8 @@ fn widest(screen: &str) -> usize {
         // Skip the escape sequences. Each of them ends with a letter.
         let mut pieces = line.split('\x1b');
         let first = pieces.next().unwrap_or_default();
-        let rest = pieces.map(|piece| piece.split_once(char::is_alphabetic).map_or("", |(_, text)| text));
+        let rest =
+            pieces.map(|piece| piece.split_once(char::is_alphabetic).map_or("", |(_, text)| text));
         rest.chain([first]).map(|text| text.chars().count() + text.matches('写').count()).sum()
     };
 
@@ -187,21 +195,33 @@ fn output_fits_the_terminal_and_has_colours_unless_they_are_unwanted() {
     let user = User::new();
     let long_name = "写".repeat(40);
     user.run(&format!(
-        "mkdir -p tree/sub; echo x >tree/{long_name}; echo y >tree/sub/y; dfs-cli put -r tree fits/tree"
+        "mkdir -p tree/sub; echo x >tree/{long_name}; echo y >tree/sub/y; dfs-cli put -r tree \
+         fits/tree"
     ));
 
-    let screen = user.sees(60, &format!("dfs-cli ls -l fits/tree; dfs-cli nodes; dfs-cli stat fits/tree/{long_name}"));
-    assert!(widest(&screen) <= 60 && screen.matches('写').count() == 80 && screen.contains("\x1b["), "{screen}");
+    let screen = user.sees(
+        60,
+        &format!("dfs-cli ls -l fits/tree; dfs-cli nodes; dfs-cli stat fits/tree/{long_name}"),
+    );
+    assert!(
+        widest(&screen) <= 60 && screen.matches('写').count() == 80 && screen.contains("\x1b["),
+        "{screen}"
+    );
 
-    let plain_screen =
-        user.sees(60, "export NO_COLOR=1; dfs-cli ls -l fits/tree; dfs-cli cat fits/none; dfs-cli --help");
+    let plain_screen = user.sees(
+        60,
+        "export NO_COLOR=1; dfs-cli ls -l fits/tree; dfs-cli cat fits/none; dfs-cli --help",
+    );
     assert!(!plain_screen.contains('\x1b'), "{plain_screen}");
 
-    for line in [format!("dfs-cli put -r tree fits/{long_name}"), "dfs-cli get -r fits/tree".to_owned()] {
+    for line in
+        [format!("dfs-cli put -r tree fits/{long_name}"), "dfs-cli get -r fits/tree".to_owned()]
+    {
         // A transfer may end before its files are counted.
         wait_until("the bar has the total", || {
             let screen = user.sees(60, &line);
-            let bars: Vec<&str> = screen.split(['\r', '\n']).filter(|line| line.contains("loading ")).collect();
+            let bars: Vec<&str> =
+                screen.split(['\r', '\n']).filter(|line| line.contains("loading ")).collect();
             assert!(bars.iter().all(|bar| widest(bar) <= 60), "{screen}");
             bars.iter().any(|bar| bar.contains(" of 2 files, ") && bar.contains(" of 4 B"))
         });
@@ -211,7 +231,8 @@ fn output_fits_the_terminal_and_has_colours_unless_they_are_unwanted() {
 #[test]
 fn q_ends_top_and_the_terminal_is_as_before() {
     let user = User::new();
-    let line = "before=$(stty -g); timeout --foreground 60 dfs-cli top && test $before = $(stty -g)";
+    let line =
+        "before=$(stty -g); timeout --foreground 60 dfs-cli top && test $before = $(stty -g)";
     let mut top = user.terminal(80, line).spawn().unwrap();
     let mut keyboard = top.stdin.take().unwrap();
     let mut screen = BufReader::new(top.stdout.take().unwrap()).lines();

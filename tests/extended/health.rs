@@ -30,12 +30,18 @@ fn changes(cluster: &Cluster, node: u64) -> Vec<HealthChange> {
 /// Returns each storage node's number of chunks, or `None` if the leader lacks it.
 fn chunk_counts(cluster: &Cluster) -> Vec<Option<u64>> {
     let nodes = cluster.json(&["nodes"]);
-    nodes["storage"].as_array().expect("storage nodes").iter().map(|node| node["chunks"].as_u64()).collect()
+    nodes["storage"]
+        .as_array()
+        .expect("storage nodes")
+        .iter()
+        .map(|node| node["chunks"].as_u64())
+        .collect()
 }
 
 /// Returns the `repair` section of `status`.
 ///
-/// It is null until the leader has received heartbeats for long enough to know which nodes are dead.
+/// It is null until the leader has received heartbeats for long enough to know which nodes are
+/// dead.
 fn repair(cluster: &Cluster) -> serde_json::Value {
     let status = cluster.run(&["status", "--json"]);
     let status: serde_json::Value = serde_json::from_str(&status.stdout).unwrap_or_default();
@@ -54,8 +60,10 @@ fn wait_for_repair(cluster: &Cluster) {
     // Repair orders travel in the responses to heartbeats, so wait for several of them.
     let nodes = cluster.json(&["nodes"]);
     let nodes = nodes["storage"].as_array().expect("storage nodes").iter();
-    let addresses: Vec<&str> = nodes.map(|node| node["address"].as_str().expect("an address")).collect();
-    let heartbeats = |address: &str| value(&metrics(address), "dfs_heartbeats_total{outcome=\"done\"}");
+    let addresses: Vec<&str> =
+        nodes.map(|node| node["address"].as_str().expect("an address")).collect();
+    let heartbeats =
+        |address: &str| value(&metrics(address), "dfs_heartbeats_total{outcome=\"done\"}");
     let before: Vec<f64> = addresses.iter().map(|address| heartbeats(address)).collect();
     wait_until("every node has sent several heartbeats", || {
         addresses.iter().zip(&before).all(|(address, before)| heartbeats(address) >= before + 8.0)
@@ -73,9 +81,13 @@ fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
     let report = cluster.json(&["settings", "show"]);
     let setting = |key: &str| {
         let settings = report["settings"].as_array().expect("settings").iter();
-        settings.clone().find(|setting| setting["key"] == key).expect("the setting")["value"].clone()
+        settings.clone().find(|setting| setting["key"] == key).expect("the setting")["value"]
+            .clone()
     };
-    assert_eq!(["heartbeat_interval_ms", "suspect_after_ms", "dead_after_ms"].map(setting), [3_000, 10_000, 30_000]);
+    assert_eq!(
+        ["heartbeat_interval_ms", "suspect_after_ms", "dead_after_ms"].map(setting),
+        [3_000, 10_000, 30_000]
+    );
 
     shorten_windows(&cluster);
     wait_until("the leader has listened, and both beat", || {
@@ -95,12 +107,18 @@ fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
     assert_eq!(observed_states, ["alive", "suspect", "dead"]);
     assert_eq!(health(&cluster, 1), "alive");
 
-    wait_until("the change is recorded", || changes(&cluster, 2).last().is_some_and(|change| change.state == "dead"));
+    wait_until("the change is recorded", || {
+        changes(&cluster, 2).last().is_some_and(|change| change.state == "dead")
+    });
     let status = cluster.json(&["status"])["storage"].clone();
     let unhealthy = status["unhealthy"].as_array().expect("unhealthy nodes");
-    let names_and_states: Vec<_> = unhealthy.iter().map(|node| (&node["name"], &node["state"])).collect();
+    let names_and_states: Vec<_> =
+        unhealthy.iter().map(|node| (&node["name"], &node["state"])).collect();
     assert_eq!(names_and_states, [(&"storage-2".into(), &"dead".into())], "{status}");
-    assert!(unhealthy[0]["cause"].as_str().is_some_and(|cause| cause.starts_with("no heartbeat for ")), "{status}");
+    assert!(
+        unhealthy[0]["cause"].as_str().is_some_and(|cause| cause.starts_with("no heartbeat for ")),
+        "{status}"
+    );
 
     drop(paused);
     wait_until("node 2 is alive again", || health(&cluster, 2) == "alive");
@@ -108,10 +126,15 @@ fn a_silent_node_becomes_suspect_then_dead_and_alive_with_the_next_heartbeat() {
     assert_eq!(node["incarnation"], 1, "the process is the same");
 
     let changes = changes(&cluster, 2);
-    let states: Vec<&str> = changes[earlier_changes..].iter().map(|change| change.state.as_str()).collect();
+    let states: Vec<&str> =
+        changes[earlier_changes..].iter().map(|change| change.state.as_str()).collect();
     assert_eq!(states, ["suspect", "dead", "alive"]);
-    let took_ms = changes[earlier_changes + 1].cluster_time_ms - changes[earlier_changes].cluster_time_ms;
-    assert!(took_ms >= 900, "suspect for only {took_ms} ms instead of two seconds, with checks once a second");
+    let took_ms =
+        changes[earlier_changes + 1].cluster_time_ms - changes[earlier_changes].cluster_time_ms;
+    assert!(
+        took_ms >= 900,
+        "suspect for only {took_ms} ms instead of two seconds, with checks once a second"
+    );
 }
 
 /// Tests guarantee A37 (`docs/GUARANTEES.md`).
@@ -131,7 +154,8 @@ fn storage_nodes_stay_alive_when_the_metadata_leader_is_killed() {
     wait_until("the next leader knows the nodes", || {
         let nodes = cluster.json(&["nodes"]);
         let storage = nodes["storage"].as_array().expect("storage nodes").iter();
-        let states: Vec<&str> = storage.map(|node| node["state"].as_str().expect("a state")).collect();
+        let states: Vec<&str> =
+            storage.map(|node| node["state"].as_str().expect("a state")).collect();
         assert!(!states.contains(&"dead"), "{states:?}");
         assert!(cluster.get("file") == content);
         kill_time.elapsed() > DEAD_AFTER && repair(&cluster).is_object()
@@ -170,13 +194,17 @@ fn a_long_outage_of_metadata_costs_no_replica() {
     let storage = ["storage-1", "storage-2", "storage-3"].map(|node| cluster.address(node));
     let failures_metric = "dfs_heartbeats_total{outcome=\"failed\"}";
     wait_until("heartbeats have failed for a whole window", || {
-        let all_have_failed = storage.iter().all(|node| value(&metrics(node), failures_metric) >= 2.0);
+        let all_have_failed =
+            storage.iter().all(|node| value(&metrics(node), failures_metric) >= 2.0);
         all_have_failed && kill_time.elapsed() > DEAD_AFTER + Duration::from_secs(1)
     });
 
     cluster.launcher(&["up", "-d"]).succeeds();
     for (number, content) in contents.iter().enumerate() {
-        assert!(cluster.get(&format!("file-{number}")) == *content, "file {number} is readable at once");
+        assert!(
+            cluster.get(&format!("file-{number}")) == *content,
+            "file {number} is readable at once"
+        );
     }
 
     wait_for_repair(&cluster);
@@ -199,15 +227,20 @@ fn files_written_right_after_the_start_keep_their_replicas() {
     cluster.put_replicated("first", &content);
     shorten_windows(&cluster);
     // The file has three chunks, with three replicas each.
-    let all_are_reported = |cluster: &Cluster| chunk_counts(cluster).into_iter().flatten().sum::<u64>() >= 9;
-    wait_until("every copy is made", || all_have_three_copies(&cluster, "first") && all_are_reported(&cluster));
+    let all_are_reported =
+        |cluster: &Cluster| chunk_counts(cluster).into_iter().flatten().sum::<u64>() >= 9;
+    wait_until("every copy is made", || {
+        all_have_three_copies(&cluster, "first") && all_are_reported(&cluster)
+    });
 
-    let holders_before: Vec<_> = copies(&cluster, "first").into_iter().map(|chunk| chunk.holders).collect();
+    let holders_before: Vec<_> =
+        copies(&cluster, "first").into_iter().map(|chunk| chunk.holders).collect();
     let counts_before = chunk_counts(&cluster);
     let copies_made = repair(&cluster)["copies_made"].as_u64().unwrap_or(0);
     wait_for_repair(&cluster);
 
-    let holders_after: Vec<_> = copies(&cluster, "first").into_iter().map(|chunk| chunk.holders).collect();
+    let holders_after: Vec<_> =
+        copies(&cluster, "first").into_iter().map(|chunk| chunk.holders).collect();
     assert_eq!(holders_after, holders_before);
     assert!(chunk_counts(&cluster).iter().zip(&counts_before).all(|(now, before)| now >= before));
     assert_eq!(repair(&cluster)["copies_made"], copies_made);
@@ -223,7 +256,8 @@ fn status_works_while_nodes_are_down() {
     let cluster = fast_cluster(3, 3);
     cluster.put_replicated("file", &bytes(9_000_000, 52));
 
-    // Keep the next leader undecided: it waits for `dead_after_ms` before it declares any node dead.
+    // Keep the next leader undecided: it waits for `dead_after_ms` before it declares any node
+    // dead.
     cluster.run(&["settings", "set", "dead_after_ms=1h"]).succeeds();
     let leader = cluster.leader();
     for node in ["storage-3", &leader] {
@@ -237,7 +271,9 @@ fn status_works_while_nodes_are_down() {
     };
     wait_until("the new leader does not know yet", || {
         let screen = checked_status();
-        screen.code == 0 && repair(&cluster).is_null() && screen.stdout.contains("repair     unknown")
+        screen.code == 0
+            && repair(&cluster).is_null()
+            && screen.stdout.contains("repair     unknown")
     });
 
     shorten_windows(&cluster);
@@ -247,7 +283,10 @@ fn status_works_while_nodes_are_down() {
     });
 
     let status = cluster.json(&["status"]);
-    assert_eq!((&status["metadata"]["nodes"], &status["metadata"]["responding"]), (&3.into(), &2.into()));
+    assert_eq!(
+        (&status["metadata"]["nodes"], &status["metadata"]["responding"]),
+        (&3.into(), &2.into())
+    );
     assert_eq!((&status["storage"]["alive"], &status["storage"]["dead"]), (&2.into(), &1.into()));
     assert_eq!(status["repair"]["missing_copies"], 3);
     assert_eq!(
@@ -258,7 +297,11 @@ fn status_works_while_nodes_are_down() {
     let actors = cluster.json(&["status", "--actors"]);
     for node in actors["nodes"].as_array().expect("nodes") {
         let is_down = node["name"] == "storage-3" || node["name"] == leader.as_str();
-        assert_eq!((node["responding"] == false, node["actors"].is_null()), (is_down, is_down), "{node}");
+        assert_eq!(
+            (node["responding"] == false, node["actors"].is_null()),
+            (is_down, is_down),
+            "{node}"
+        );
     }
 
     for node in ["storage-1", "storage-2"] {
@@ -267,7 +310,9 @@ fn status_works_while_nodes_are_down() {
     wait_until("no storage node is alive", || cluster.json(&["status"])["storage"]["alive"] == 0);
     let status = cluster.json(&["status"]);
     assert!(status["capacity_bytes"].is_null() && status["available_bytes"].is_null(), "{status}");
-    wait_until("every chunk is reported as unavailable", || repair(&cluster)["unavailable_chunks"] == 3);
+    wait_until("every chunk is reported as unavailable", || {
+        repair(&cluster)["unavailable_chunks"] == 3
+    });
 }
 
 #[test]

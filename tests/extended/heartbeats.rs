@@ -1,4 +1,5 @@
-//! Tests the heartbeats of many storage nodes, and measures what they and a dashboard cost the metadata leader.
+//! Tests the heartbeats of many storage nodes, and measures what they and a dashboard cost the
+//! metadata leader.
 
 use dfs_core::id::{BootId, Role, StoreId};
 use dfs_core::location::Location;
@@ -28,7 +29,8 @@ struct Registration {
 
 /// Registers `peer` as an idle storage node.
 async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> Registration {
-    let load = StorageLoad { capacity_bytes: 1 << 40, available_bytes: 1 << 40, ..StorageLoad::default() };
+    let load =
+        StorageLoad { capacity_bytes: 1 << 40, available_bytes: 1 << 40, ..StorageLoad::default() };
     let boot = BootId(number.into());
     let store = StoreId(number.into());
     let address = ([127, 0, 0, 2], number).into();
@@ -40,7 +42,10 @@ async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> Registr
         position: None,
         address,
         load,
-        location: Location { host: format!("host-{}", number / NODES_PER_HOST), ..Location::default() },
+        location: Location {
+            host: format!("host-{}", number / NODES_PER_HOST),
+            ..Location::default()
+        },
     };
     let response = peer.call(leader, &request).await.unwrap();
 
@@ -57,7 +62,10 @@ async fn register(peer: &TestPeer, leader: &Destination, number: u16) -> Registr
         copying: Vec::new(),
         backup: None,
     };
-    Registration { heartbeat, interval: Duration::from_millis(response.settings.heartbeat_interval_ms) }
+    Registration {
+        heartbeat,
+        interval: Duration::from_millis(response.settings.heartbeat_interval_ms),
+    }
 }
 
 async fn send_heartbeats(peer: TestPeer, leader: Destination, registration: Registration) {
@@ -83,7 +91,8 @@ async fn in_a_large_cluster_each_heartbeat_waits_for_the_next_slot() {
         last_peer.call(&leader, &heartbeat).await.unwrap();
     }
 
-    // An interval has 30 slots, so these heartbeats take about one interval. A slow machine only takes longer.
+    // An interval has 30 slots, so these heartbeats take about one interval. A slow machine only
+    // takes longer.
     assert!(start.elapsed() > interval / 2, "{:?}", start.elapsed());
 }
 
@@ -99,11 +108,14 @@ async fn five_thousand_nodes_stay_alive() {
     let leader = destination(&cluster, &cluster.leader());
 
     // Register the nodes, one host at a time.
-    let mut peers: Vec<_> =
-        (2..=NODES).map(|number| (TestPeer::new(&cluster, Role::Storage, &number.to_string()), number)).collect();
+    let mut peers: Vec<_> = (2..=NODES)
+        .map(|number| (TestPeer::new(&cluster, Role::Storage, &number.to_string()), number))
+        .collect();
     while !peers.is_empty() {
         let host_peers = peers.split_off(peers.len().saturating_sub(NODES_PER_HOST.into()));
-        let registrations = join_all(host_peers.iter().map(|(peer, number)| register(peer, &leader, *number))).await;
+        let registrations =
+            join_all(host_peers.iter().map(|(peer, number)| register(peer, &leader, *number)))
+                .await;
         for ((peer, _), registration) in host_peers.into_iter().zip(registrations) {
             world.scope.spawn_request(send_heartbeats(peer, leader, registration));
         }
@@ -124,7 +136,16 @@ async fn five_thousand_nodes_stay_alive() {
 
     // Simulate browsers that have every page open, and poll as often as the page's script does.
     let browsers = async {
-        let pages = ["", "nodes", "node?name=storage-1", "files", "file?name=file", "at-risk", "trash", "events"];
+        let pages = [
+            "",
+            "nodes",
+            "node?name=storage-1",
+            "files",
+            "file?name=file",
+            "at-risk",
+            "trash",
+            "events",
+        ];
         let mut longest_times = pages.map(|page| (page, Duration::ZERO));
         for _ in 0..SECONDS / 2 {
             for (page, time) in &mut longest_times {
@@ -138,6 +159,8 @@ async fn five_thousand_nodes_stay_alive() {
     };
 
     let (load, longest_times) = tokio::join!(load(), browsers);
-    println!("with a dashboard it used {load:.1} %\nthe longest times of the pages: {longest_times:.0?}");
+    println!(
+        "with a dashboard it used {load:.1} %\nthe longest times of the pages: {longest_times:.0?}"
+    );
     assert_eq!(sample("dfs_storage_nodes{state=\"alive\"}"), f64::from(NODES));
 }

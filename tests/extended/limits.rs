@@ -26,7 +26,8 @@ const MEMORY_BYTES_MAX: u64 = 400 << 20;
 
 /// Returns the highest memory use of a node so far, in bytes.
 fn peak_memory(cluster: &Cluster, node: &str) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.process(node).as_raw_nonzero()));
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", cluster.process(node).as_raw_nonzero()));
     let status = status.expect("the process runs");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("its memory");
     line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") * 1024
@@ -63,7 +64,9 @@ async fn open<R: Request>(caller: &TestPeer, node: &Destination, request: &R) ->
     let deadline = Instant::now() + Duration::from_secs(600);
     loop {
         match caller.peers.open(node, ConnectionClass::Control, request, deadline).await {
-            Err(CallError::Unreachable(_)) if Instant::now() < deadline => tokio::task::yield_now().await,
+            Err(CallError::Unreachable(_)) if Instant::now() < deadline => {
+                tokio::task::yield_now().await
+            }
             outcome => return outcome.expect("a stream"),
         }
     }
@@ -73,7 +76,8 @@ async fn open<R: Request>(caller: &TestPeer, node: &Destination, request: &R) ->
 ///
 /// Most of the streams request a lot of data, and the client reads none of it.
 ///
-/// The nodes stay within their memory limit, refuse requests above the client's limit, and serve other clients.
+/// The nodes stay within their memory limit, refuse requests above the client's limit, and serve
+/// other clients.
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 async fn a_greedy_client_does_not_affect_others() {
@@ -126,28 +130,40 @@ async fn a_greedy_client_does_not_affect_others() {
     .await
     .expect("other clients are served");
 
-    for (node, pools) in
-        [("metadata-1", &["namespace"][..]), ("storage-1", &["chunks", "chunk_reads", "primary_writes"])]
-    {
+    for (node, pools) in [
+        ("metadata-1", &["namespace"][..]),
+        ("storage-1", &["chunks", "chunk_reads", "primary_writes"]),
+    ] {
         let page = metrics(&cluster.address(node));
         for pool in pools {
-            let permits = ["held", "limit"].map(|what| value(&page, &format!("dfs_permits_{what}{{pool=\"{pool}\"}}")));
+            let permits = ["held", "limit"]
+                .map(|what| value(&page, &format!("dfs_permits_{what}{{pool=\"{pool}\"}}")));
             let [permits_held, limit] = permits;
-            // A node aborts writes that send no data, so these may have released their permits by now.
+            // A node aborts writes that send no data, so these may have released their permits by
+            // now.
             let is_used = 0.0 < permits_held || *pool == "primary_writes";
-            assert!(is_used && permits_held < limit * 0.8, "{permits:?} permits of {pool} are in use");
+            assert!(
+                is_used && permits_held < limit * 0.8,
+                "{permits:?} permits of {pool} are in use"
+            );
         }
 
-        let rejections_metric =
-            format!("dfs_requests_rejected_total{{service=\"{}\",reason=\"client_share\"}}", pools[0]);
+        let rejections_metric = format!(
+            "dfs_requests_rejected_total{{service=\"{}\",reason=\"client_share\"}}",
+            pools[0]
+        );
         assert!(value(&page, &rejections_metric) >= 1_000.0);
         let memory = peak_memory(&cluster, node);
         assert!(memory <= MEMORY_BYTES_MAX, "{node} used {} MiB", memory >> 20);
     }
 
     drop(open_streams);
-    for (node, pool) in [("metadata-1", "namespace"), ("storage-1", "chunks"), ("storage-1", "chunk_reads")] {
+    for (node, pool) in
+        [("metadata-1", "namespace"), ("storage-1", "chunks"), ("storage-1", "chunk_reads")]
+    {
         let permits = format!("dfs_permits_held{{pool=\"{pool}\"}}");
-        wait_until("the permits are returned", || value(&metrics(&cluster.address(node)), &permits) == 0.0);
+        wait_until("the permits are returned", || {
+            value(&metrics(&cluster.address(node)), &permits) == 0.0
+        });
     }
 }

@@ -17,8 +17,7 @@ fn the_disks_of_all_metadata_nodes_can_be_replaced_one_after_the_other() {
         // `restart` returns only when the node can vote again.
         cluster.launcher(&["restart", node]).succeeds();
         let status = cluster.json(&["status"]);
-        let metadata =
-            serde_json::json!({"nodes": 3, "responding": 3, "not_responding": [], "catching_up": [], "differing": []});
+        let metadata = serde_json::json!({"nodes": 3, "responding": 3, "not_responding": [], "catching_up": [], "differing": []});
         assert_eq!(status["metadata"], metadata);
     }
 

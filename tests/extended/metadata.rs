@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 /// Tests guarantee A30 (`docs/GUARANTEES.md`).
 ///
-/// The leader is killed with SIGKILL. This test allows a longer outage than the guarantee, because the machine may be busy. The simulator checks the guaranteed limit.
+/// The leader is killed with SIGKILL. This test allows a longer outage than the guarantee, because
+/// the machine may be busy. The simulator checks the guaranteed limit.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 fn work_continues_soon_after_the_leader_is_killed() {
@@ -26,7 +27,10 @@ fn work_continues_soon_after_the_leader_is_killed() {
     cluster.put("after", &content);
     let outage = kill_time.elapsed();
 
-    assert!(outage < Duration::from_secs(15), "a write took {outage:?} after the leader was killed");
+    assert!(
+        outage < Duration::from_secs(15),
+        "a write took {outage:?} after the leader was killed"
+    );
     assert_eq!(cluster.get("before"), content);
     assert_eq!(cluster.get("after"), content);
     assert_ne!(cluster.leader(), leader);
@@ -66,7 +70,8 @@ fn without_a_leader_status_shows_which_nodes_respond() {
     cluster.launcher(&["kill", follower]).succeeds();
 
     let run = |arguments: &[&str]| cluster.run(&[arguments, &["--timeout", "2s"]].concat());
-    let result = run(&["status"]).fails(5, "1 of 3 metadata nodes respond, and a majority is needed: start the others");
+    let result = run(&["status"])
+        .fails(5, "1 of 3 metadata nodes respond, and a majority is needed: start the others");
     assert!(result.stdout.starts_with("unavailable: 1 problem\n"), "{}", result.stdout);
     assert_eq!(run(&["status", "--check"]).code, 2);
     assert!(result.stdout.contains("leader     none in term"), "{}", result.stdout);
@@ -81,9 +86,16 @@ fn without_a_leader_status_shows_which_nodes_respond() {
 
     let result = run(&["status", "--json"]).fails(5, "no response from the metadata leader for");
     let status: serde_json::Value = serde_json::from_str(&result.stdout).unwrap();
-    let responding =
-        status["metadata"].as_array().expect("members").iter().filter(|member| member["responding"] == true);
-    assert_eq!((&status["leader"], &status["storage"], responding.count()), (&().into(), &().into(), 1), "{status}");
+    let responding = status["metadata"]
+        .as_array()
+        .expect("members")
+        .iter()
+        .filter(|member| member["responding"] == true);
+    assert_eq!(
+        (&status["leader"], &status["storage"], responding.count()),
+        (&().into(), &().into(), 1),
+        "{status}"
+    );
 }
 
 /// Tests guarantee A52 (`docs/GUARANTEES.md`).
@@ -94,7 +106,10 @@ fn without_a_leader_status_shows_which_nodes_respond() {
 fn a_leader_without_quorum_does_not_declare_storage_nodes_dead() {
     let cluster = fast_cluster(3, 2);
     let leader = cluster.leader();
-    for follower in ["metadata-1", "metadata-2", "metadata-3"].into_iter().filter(|follower| *follower != leader) {
+    for follower in ["metadata-1", "metadata-2", "metadata-3"]
+        .into_iter()
+        .filter(|follower| *follower != leader)
+    {
         cluster.launcher(&["kill", follower]).succeeds();
     }
 
@@ -110,7 +125,10 @@ fn a_leader_without_quorum_does_not_declare_storage_nodes_dead() {
 
     // The metrics that are used for alarms also show that there is no leader.
     let page = metrics(&cluster.address(&leader));
-    assert_eq!((value(&page, "dfs_raft_is_leader"), value(&page, "dfs_raft_leader_known")), (0.0, 0.0));
+    assert_eq!(
+        (value(&page, "dfs_raft_is_leader"), value(&page, "dfs_raft_leader_known")),
+        (0.0, 0.0)
+    );
 }
 
 /// The minimum number of Raft log entries between two snapshots in this test.
@@ -131,7 +149,8 @@ impl<'c> RepeatedUpload<'c> {
     fn new(cluster: &'c Cluster) -> RepeatedUpload<'c> {
         let tree = cluster.scratch();
         for number in 0..RepeatedUpload::FILES {
-            std::fs::write(tree.path().join(format!("f{number:02}")), bytes(700, number as u64)).expect("a file");
+            std::fs::write(tree.path().join(format!("f{number:02}")), bytes(700, number as u64))
+                .expect("a file");
         }
         RepeatedUpload { cluster, tree, stopped: AtomicBool::new(false) }
     }
@@ -150,7 +169,11 @@ impl<'c> RepeatedUpload<'c> {
             }
 
             let output = finish(self.upload(round), Duration::from_secs(60));
-            assert!(output.status.success(), "round {round}: {}", String::from_utf8_lossy(&output.stderr));
+            assert!(
+                output.status.success(),
+                "round {round}: {}",
+                String::from_utf8_lossy(&output.stderr)
+            );
         }
         unreachable!("the uploads are stopped")
     }
@@ -197,7 +220,9 @@ fn a_follower_far_behind_catches_up_by_a_snapshot_under_load() {
         let follower = NODES.into_iter().find(|node| *node != leader).expect("a follower");
         cluster.launcher(&["kill", follower]).succeeds();
         let installed_snapshots = || {
-            let log = std::fs::read_to_string(cluster.path().join("nodes").join(follower).join("log")).expect("a log");
+            let log =
+                std::fs::read_to_string(cluster.path().join("nodes").join(follower).join("log"))
+                    .expect("a log");
             log.matches("installed a metadata snapshot of the leader").count()
         };
         let index_at_kill = metric(&leader, "dfs_raft_last_index");
@@ -211,7 +236,9 @@ fn a_follower_far_behind_catches_up_by_a_snapshot_under_load() {
 
         cluster.launcher(&["restart", follower]).succeeds();
         let applied_index = metric(&cluster.leader(), "dfs_raft_applied_index");
-        wait_until("the follower has caught up", || metric(follower, "dfs_raft_applied_index") >= applied_index);
+        wait_until("the follower has caught up", || {
+            metric(follower, "dfs_raft_applied_index") >= applied_index
+        });
         let snapshot_index = metric(follower, "dfs_raft_snapshot_index");
         assert!(
             snapshot_index > index_at_kill && installed_snapshots() > installs_before,
@@ -226,21 +253,27 @@ fn a_follower_far_behind_catches_up_by_a_snapshot_under_load() {
             nodes.code == 0 && cluster.leader() != leader
         });
         cluster.launcher(&["restart", &leader]).succeeds();
-        wait_until("all three nodes respond", || cluster.json(&["status"])["metadata"]["responding"] == 3);
+        wait_until("all three nodes respond", || {
+            cluster.json(&["status"])["metadata"]["responding"] == 3
+        });
 
         drop(stop_guard);
         uploader.join().expect("every upload succeeds")
     });
 
     let expected: Vec<String> = (0..rounds)
-        .flat_map(|round| (0..RepeatedUpload::FILES).map(move |number| format!("load/{round:03}/f{number:02}")))
+        .flat_map(|round| {
+            (0..RepeatedUpload::FILES).map(move |number| format!("load/{round:03}/f{number:02}"))
+        })
         .collect();
     assert!(cluster.names("load/") == expected, "{rounds} rounds");
 
     let copy = cluster.scratch();
     let last_upload = format!("load/{:03}", rounds - 1);
     let target = copy.path().join("last");
-    cluster.run(&["download", "-r", &last_upload, "-o", target.to_str().expect("a path")]).succeeds();
+    cluster
+        .run(&["download", "-r", &last_upload, "-o", target.to_str().expect("a path")])
+        .succeeds();
     for number in 0..RepeatedUpload::FILES {
         let content = std::fs::read(target.join(format!("f{number:02}"))).expect("a file");
         assert!(content == bytes(700, number as u64));
@@ -253,7 +286,11 @@ fn a_follower_far_behind_catches_up_by_a_snapshot_under_load() {
         let entries = log.entries.len() as u64;
         let last_index = log.entries.last().expect("an entry").place.index;
 
-        // The log has been truncated. A snapshot is due when the log is as large as the state, and the state is smaller than all entries together.
-        assert!(entries <= last_index * 3 / 4 + SNAPSHOT_ENTRIES * 2, "{node}: {entries} of {last_index} entries");
+        // The log has been truncated. A snapshot is due when the log is as large as the state, and
+        // the state is smaller than all entries together.
+        assert!(
+            entries <= last_index * 3 / 4 + SNAPSHOT_ENTRIES * 2,
+            "{node}: {entries} of {last_index} entries"
+        );
     }
 }

@@ -3,8 +3,8 @@
 //! `tests/integration/mirror/commands.rs` tests the command line and the service.
 
 use dfs_client::{
-    Client, ClientError, ComparedBytes, FileInfo, FileName, FileTarget, InodeId, MirrorError, Mirrors, Replace,
-    RoundLimits, RoundProgress, TargetOptions, UploadRequest,
+    Client, ClientError, ComparedBytes, FileInfo, FileName, FileTarget, InodeId, MirrorError,
+    Mirrors, Replace, RoundLimits, RoundProgress, TargetOptions, UploadRequest,
 };
 use dfs_core::health::ProblemKind;
 use dfs_core::id::{OperationId, RequestId, Role, SessionId};
@@ -63,7 +63,11 @@ impl Site {
         source.mirror().allow(USER).await?;
         source.become_user(USER).await;
 
-        let options = TargetOptions { needs_schedule: false, keep: keep.map(str::to_owned), ..Default::default() };
+        let options = TargetOptions {
+            needs_schedule: false,
+            keep: keep.map(str::to_owned),
+            ..Default::default()
+        };
         let user = self.mirror().add(&source.mirror(), &options).await?;
         self.become_user(&user).await;
         Ok(())
@@ -73,7 +77,9 @@ impl Site {
     async fn become_user(&mut self, name: &str) {
         let file = self.cluster.path().join(format!("{name}.toml"));
         if !file.exists() {
-            self.cluster.run(&["users", "issue", name, "--output", file.to_str().unwrap()]).succeeds();
+            self.cluster
+                .run(&["users", "issue", name, "--output", file.to_str().unwrap()])
+                .succeeds();
         }
 
         self.user = Client::connect(file).await.unwrap();
@@ -92,11 +98,16 @@ impl Site {
     }
 
     async fn delete_snapshot(&self, name: &str) {
-        self.admin.snapshots(FileName::new(ROOT).ok()).change(name, SnapshotAction::Delete).await.unwrap();
+        self.admin
+            .snapshots(FileName::new(ROOT).ok())
+            .change(name, SnapshotAction::Delete)
+            .await
+            .unwrap();
     }
 
     async fn put(&self, text: &str, content: Vec<u8>) -> Result<FileInfo, ClientError> {
-        let request = UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(text), FileTime(7)) };
+        let request =
+            UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(text), FileTime(7)) };
         self.admin.upload(bytes::Bytes::from(content), request).await
     }
 
@@ -113,10 +124,18 @@ impl Site {
     /// Runs a round, and cancels it once `has_done_enough(names, bytes)` returns true.
     ///
     /// Returns false if the round finishes first.
-    async fn interrupt(&self, source: &Site, limits: RoundLimits, has_done_enough: impl Fn(u64, u64) -> bool) -> bool {
+    async fn interrupt(
+        &self,
+        source: &Site,
+        limits: RoundLimits,
+        has_done_enough: impl Fn(u64, u64) -> bool,
+    ) -> bool {
         let progress = RoundProgress::default();
         let enough_progress = async {
-            while !has_done_enough(progress.names.load(Ordering::Relaxed), progress.bytes.load(Ordering::Relaxed)) {
+            while !has_done_enough(
+                progress.names.load(Ordering::Relaxed),
+                progress.bytes.load(Ordering::Relaxed),
+            ) {
                 sleep(Duration::from_millis(1)).await;
             }
         };
@@ -133,7 +152,8 @@ impl Site {
         let progress = RoundProgress::default();
         let goal = self.run(source, limits, &progress).await.unwrap();
 
-        let original = source.snapshots().await.into_iter().find(|info| info.id == goal.id).unwrap();
+        let original =
+            source.snapshots().await.into_iter().find(|info| info.id == goal.id).unwrap();
         let expected = source.contents(&format!(".snapshots/{}", original.name)).await;
         require_equal(&self.contents(".snapshots/latest").await, &expected);
 
@@ -149,22 +169,41 @@ impl Site {
 
         let mut pending = vec![tree.find(top.clone()).await.unwrap().unwrap()];
         let mut contents = Contents::new();
-        // Remember the first name of each inode, so that hard links can be compared across clusters.
+        // Remember the first name of each inode, so that hard links can be compared across
+        // clusters.
         let mut first_names = BTreeMap::new();
 
         while let Some(entry) = pending.pop() {
             let path = entry.text().to_string()[top.as_bytes().len()..].to_owned();
             let (facts, content) = match &entry {
                 ListEntry::Directory(directory) => {
-                    let request = ListLevel { start: InodeId::ROOT, prefix: entry.text(), after: None, limit: 1000 };
+                    let request = ListLevel {
+                        start: InodeId::ROOT,
+                        prefix: entry.text(),
+                        after: None,
+                        limit: 1000,
+                    };
                     pending.extend(tree.list_level_page(&request).await.unwrap().entries);
-                    (format!("{} entries, kept: {}", directory.entries, directory.is_kept), Vec::new())
+                    (
+                        format!("{} entries, kept: {}", directory.entries, directory.is_kept),
+                        Vec::new(),
+                    )
                 }
                 ListEntry::File(file) => {
                     let first_name = first_names.entry(file.inode).or_insert_with(|| path.clone());
-                    let digests =
-                        peer.call(&leader, &TraceInode { revision: file.revision() }).await.unwrap().unwrap().digests;
-                    let content = self.admin.download(file, &Default::default()).unwrap().read_all().await.unwrap();
+                    let digests = peer
+                        .call(&leader, &TraceInode { revision: file.revision() })
+                        .await
+                        .unwrap()
+                        .unwrap()
+                        .digests;
+                    let content = self
+                        .admin
+                        .download(file, &Default::default())
+                        .unwrap()
+                        .read_all()
+                        .await
+                        .unwrap();
                     let facts = format!(
                         "{} names like {first_name}, {} bytes of data, {digests:?}",
                         file.links, file.data_bytes
@@ -196,36 +235,59 @@ impl Site {
             (0..=2, _) => self.put(&text, bytes(size, seed)).await.map(drop),
             (3, _) => tree.make_directory(path, FileTime(8)).await.map(drop),
             (4 | 5, _) => tree
-                .rename(MoveName { from: path.into(), to: to.into(), replaces: true, expected: None })
+                .rename(MoveName {
+                    from: path.into(),
+                    to: to.into(),
+                    replaces: true,
+                    expected: None,
+                })
                 .await
                 .map(drop),
-            (6 | 7, _) => {
-                tree.exchange(ExchangeNames { paths: [path.into(), to.into()], expected: None }).await.map(drop)
-            }
+            (6 | 7, _) => tree
+                .exchange(ExchangeNames { paths: [path.into(), to.into()], expected: None })
+                .await
+                .map(drop),
             (8, _) => {
                 let mode = Some((seed as u32 & 0o7777).into());
                 let owner = Some(FileOwner { user: seed as u32 % 3, group: 1 });
-                let extended = ExtendedChange { name: "user.a".to_owned(), value: (size > 0).then(|| bytes(9, seed)) };
-                tree.set_attributes(path, AttributeChange { mode, owner, ..Default::default() }, Some(extended))
-                    .await
-                    .map(drop)
+                let extended = ExtendedChange {
+                    name: "user.a".to_owned(),
+                    value: (size > 0).then(|| bytes(9, seed)),
+                };
+                tree.set_attributes(
+                    path,
+                    AttributeChange { mode, owner, ..Default::default() },
+                    Some(extended),
+                )
+                .await
+                .map(drop)
             }
             (9 | 10, Ok(file)) => tree.link(file.inode, to, true).await.map(drop),
             (11 | 12, Ok(file)) if file.attributes.file_type == FileType::Regular => {
-                self.admin.overwrite(&file, random.below(300_000), &bytes(size.max(1), seed)[..]).await.unwrap();
-                // Half of the time, restore the modification time, so that it does not reveal the edit.
+                self.admin
+                    .overwrite(&file, random.below(300_000), &bytes(size.max(1), seed)[..])
+                    .await
+                    .unwrap();
+                // Half of the time, restore the modification time, so that it does not reveal the
+                // edit.
                 let modified = seed.is_multiple_of(2).then_some(file.attributes.modified);
-                tree.set_attributes(path, AttributeChange { modified, ..Default::default() }, None).await.map(drop)
+                tree.set_attributes(path, AttributeChange { modified, ..Default::default() }, None)
+                    .await
+                    .map(drop)
             }
             (_, Ok(_)) => tree.delete(path, None).await.map(drop),
             (9, Err(_)) => {
                 let link = FileAttributes { file_type: FileType::Symlink, ..FileTime(9).into() };
-                self.admin.upload(bytes::Bytes::from(other_text), UploadRequest::new(path, link)).await.map(drop)
+                self.admin
+                    .upload(bytes::Bytes::from(other_text), UploadRequest::new(path, link))
+                    .await
+                    .map(drop)
             }
             (_, Err(_)) => tree.remove_directory(path, false, None).await,
         };
 
-        let is_unavailable = outcome.as_ref().is_err_and(|error| error.kind() == dfs_client::ErrorKind::Unavailable);
+        let is_unavailable =
+            outcome.as_ref().is_err_and(|error| error.kind() == dfs_client::ErrorKind::Unavailable);
         assert!(!is_unavailable, "{outcome:?}");
     }
 }
@@ -266,7 +328,8 @@ impl Random {
     /// Returns a path of one to three components, each of them `a`, `b` or `c`.
     fn path(&mut self) -> String {
         let depth = 1 + self.below(3);
-        let components: Vec<_> = (0..depth).map(|_| ["a", "b", "c"][self.below(3) as usize]).collect();
+        let components: Vec<_> =
+            (0..depth).map(|_| ["a", "b", "c"][self.below(3) as usize]).collect();
         components.join("/")
     }
 }
@@ -275,25 +338,33 @@ impl Random {
 #[tokio::test]
 async fn each_checkpoint_equals_its_source_however_rounds_are_interrupted() {
     let (source, target) = Site::pair().await;
-    let mut random = Random(std::env::var("DFS_MIRROR_SEED").map_or(1, |seed| seed.parse().unwrap()));
+    let mut random =
+        Random(std::env::var("DFS_MIRROR_SEED").map_or(1, |seed| seed.parse().unwrap()));
 
     for round in 0..4 {
         for _ in 0..40 {
             source.change_at_random(&mut random).await;
         }
 
-        let limits = if round % 3 == 2 { RoundLimits { differences_bytes: 0, ..LIMITS } } else { LIMITS };
+        let limits =
+            if round % 3 == 2 { RoundLimits { differences_bytes: 0, ..LIMITS } } else { LIMITS };
         for _ in 0..2 {
             let names_min = 1 + random.below(12);
             target.interrupt(&source, limits, |names, _| names >= names_min).await;
             source.change_at_random(&mut random).await;
         }
 
-        // Sometimes, delete the snapshot that the interrupted round is copying, as an administrator might.
+        // Sometimes, delete the snapshot that the interrupted round is copying, as an administrator
+        // might.
         if let Some(open_round) = target.role().await.round
             && round % 4 == 3
         {
-            let goal = source.snapshots().await.into_iter().find(|info| info.id == open_round.goal.id).unwrap();
+            let goal = source
+                .snapshots()
+                .await
+                .into_iter()
+                .find(|info| info.id == open_round.goal.id)
+                .unwrap();
             source.delete_snapshot(&goal.name).await;
         }
 
@@ -321,7 +392,10 @@ async fn a_round_sends_only_changed_bytes_and_a_large_file_resumes() {
     assert_eq!(target.admin.tree().stat(name("new/large")).await.unwrap().inode, copy.inode);
 
     let outcome = target.put("new/other", vec![1]).await;
-    assert!(matches!(outcome, Err(ClientError::Refused(Refusal::Mirror(MirrorRefusal::ReadOnly)))), "{outcome:?}");
+    assert!(
+        matches!(outcome, Err(ClientError::Refused(Refusal::Mirror(MirrorRefusal::ReadOnly)))),
+        "{outcome:?}"
+    );
 }
 
 #[tokio::test]
@@ -370,7 +444,8 @@ async fn sites_switch_with_and_without_force_and_lose_no_write() {
     require_equal(&second.contents(".snapshots/promoted").await, &checkpoint);
     second.put("after-disaster", bytes(1000, 3)).await.unwrap();
 
-    // The old source has diverged, so it can become the target only if a snapshot keeps its changes.
+    // The old source has diverged, so it can become the target only if a snapshot keeps its
+    // changes.
     let outcome = first.add(&mut second, None).await;
     assert!(
         matches!(&outcome, Err(MirrorError::Diverged(changes)) if changes.iter().any(|change| change.name[..] == *b"late")),
@@ -414,7 +489,10 @@ async fn a_restore_is_exact_also_with_marked_and_implicit_directories() {
 
     target.cluster.run(&["quota", "projects/new", "--files", "100"]).succeeds();
     target.mirror().promote(true).await.unwrap();
-    require_equal(&target.contents(&format!(".snapshots/{}", target.snapshots().await[0].name)).await, &checkpoint);
+    require_equal(
+        &target.contents(&format!(".snapshots/{}", target.snapshots().await[0].name)).await,
+        &checkpoint,
+    );
 }
 
 #[tokio::test]
@@ -432,7 +510,9 @@ async fn a_tree_with_the_longest_names_can_be_deleted() {
 #[tokio::test]
 async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_that() {
     let (source, target) = Site::pair().await;
-    for (text, size) in [("same", 5_000_000), ("bytes", 3000), ("mode", 10), ("missing", 10), ("x", 7), ("y", 7)] {
+    for (text, size) in
+        [("same", 5_000_000), ("bytes", 3000), ("mode", 10), ("missing", 10), ("x", 7), ("y", 7)]
+    {
         source.put(text, bytes(size, 1)).await.unwrap();
     }
     for (text, link) in [("x", "x2"), ("y", "y2")] {
@@ -441,22 +521,35 @@ async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_th
     }
 
     target.follow(&source, RoundLimits::default()).await;
-    let verify =
-        async || target.mirror().verify(&source.user, ComparedBytes::Sample, &RoundProgress::default()).await.unwrap();
+    let verify = async || {
+        target
+            .mirror()
+            .verify(&source.user, ComparedBytes::Sample, &RoundProgress::default())
+            .await
+            .unwrap()
+    };
     assert_eq!(verify().await.differences, 0);
 
     // Simulate a bug: complete a round without applying the changes of its snapshot.
     let tree = source.admin.tree();
     source.put("bytes", bytes(3000, 2)).await.unwrap();
-    tree.set_attributes(name("mode"), AttributeChange { mode: Some(0o600.into()), ..Default::default() }, None)
+    tree.set_attributes(
+        name("mode"),
+        AttributeChange { mode: Some(0o600.into()), ..Default::default() },
+        None,
+    )
+    .await
+    .unwrap();
+    tree.move_name(name("missing"), name("new")).await.unwrap();
+    tree.exchange(ExchangeNames { paths: [name("x2").into(), name("y2").into()], expected: None })
         .await
         .unwrap();
-    tree.move_name(name("missing"), name("new")).await.unwrap();
-    tree.exchange(ExchangeNames { paths: [name("x2").into(), name("y2").into()], expected: None }).await.unwrap();
 
     let directory = FileTarget::from(FileName::new(ROOT).unwrap());
     let from = target.role().await.base().map(|base| base.goal.id);
-    let goal = ask_once(&source.cluster, USER, None, TakeMirrorSnapshot { directory: directory.clone() }).await;
+    let goal =
+        ask_once(&source.cluster, USER, None, TakeMirrorSnapshot { directory: directory.clone() })
+            .await;
     let session = Some(target.user.sessions().open("").await.unwrap().id());
     for step in [RoundStep::Begin { from, goal }, RoundStep::Complete] {
         ask_once(
@@ -468,8 +561,12 @@ async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_th
         .await;
     }
 
-    let differences: Vec<_> =
-        verify().await.named.iter().map(|(name, difference)| format!("{name}: {difference}")).collect();
+    let differences: Vec<_> = verify()
+        .await
+        .named
+        .iter()
+        .map(|(name, difference)| format!("{name}: {difference}"))
+        .collect();
     let expected = [
         "./: other attributes",
         "bytes: other bytes",
@@ -478,7 +575,9 @@ async fn a_verification_finds_what_a_round_has_missed_and_a_resync_sends_only_th
         "new: missing",
     ];
     assert!(
-        differences[..5] == expected && differences.len() > 5 && differences[5].ends_with("other hard links"),
+        differences[..5] == expected
+            && differences.len() > 5
+            && differences[5].ends_with("other hard links"),
         "{differences:?}"
     );
     assert!(target.admin.admin().status().await.unwrap().has(ProblemKind::MirrorDiffers));
@@ -547,7 +646,8 @@ async fn a_round_succeeds_if_another_run_has_released_its_base() {
     let base = source.snapshots().await.remove(0);
     let checkpoint = target.role().await.checkpoint;
 
-    // Poll the round only until it reaches the new checkpoint. It has not released its base by then, because it ends its session first.
+    // Poll the round only until it reaches the new checkpoint. It has not released its base by
+    // then, because it ends its session first.
     let progress = RoundProgress::default();
     let mut round = Box::pin(target.run(&source, LIMITS, &progress));
     let deadline = tokio::time::Instant::now() + Duration::from_secs(300);

@@ -18,7 +18,8 @@ fn a_directory_moves_atomically() {
         let to = format!("a11-half/d{}", turn + 1);
         let mover = cluster.command(&["move", "--from", &from, "--to", &to]).spawn().unwrap();
 
-        let names_in = |directory: &str| (0..5).map(|file| format!("{directory}/{file}")).collect::<Vec<_>>();
+        let names_in =
+            |directory: &str| (0..5).map(|file| format!("{directory}/{file}")).collect::<Vec<_>>();
         let listing = cluster.names("a11-half/");
         assert!(listing == names_in(&from) || listing == names_in(&to), "{listing:?}");
 

@@ -1,6 +1,8 @@
 //! Tests how clusters are started, configured and stopped.
 
-use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, executable, finish, signal, suspend, wait_until};
+use dfs_tests::cluster::{
+    Cluster, CommandResult, TIMEOUT, executable, finish, signal, suspend, wait_until,
+};
 use rustix::process::{Signal, kill_process};
 use std::net::UdpSocket;
 use std::path::Path;
@@ -62,20 +64,28 @@ fn a_node_that_stays_down_does_not_fill_the_log() {
     let cluster = Cluster::start(3, 1);
     let leader = cluster.leader();
     let follower = if leader == "metadata-1" { "metadata-2" } else { "metadata-1" };
-    let log = || std::fs::read_to_string(cluster.path().join("nodes").join(&leader).join("log")).expect("a log");
+    let log = || {
+        std::fs::read_to_string(cluster.path().join("nodes").join(&leader).join("log"))
+            .expect("a log")
+    };
     let lines_before = log().lines().count();
 
     cluster.launcher(&["kill", follower]).succeeds();
     wait_until("the leader has not reached the node for 15 s", || {
-        let nodes = cluster.json(&["nodes"])["metadata"].as_array().expect("metadata nodes").clone();
-        nodes.iter().any(|node| node["name"] == follower && node["last_contact_ms"].as_u64() >= Some(15_000))
+        let nodes =
+            cluster.json(&["nodes"])["metadata"].as_array().expect("metadata nodes").clone();
+        nodes.iter().any(|node| {
+            node["name"] == follower && node["last_contact_ms"].as_u64() >= Some(15_000)
+        })
     });
 
     let lines = log().lines().skip(lines_before).map(str::to_owned).collect::<Vec<_>>();
     assert!((1..20).contains(&lines.len()), "{} lines:\n{}", lines.len(), lines.join("\n"));
 
     cluster.launcher(&["restart", follower]).succeeds();
-    wait_until("the log shows how often the leader failed", || log().contains(", then no more: openraft"));
+    wait_until("the log shows how often the leader failed", || {
+        log().contains(", then no more: openraft")
+    });
 }
 
 /// Tests guarantees A63 and A65 (`docs/GUARANTEES.md`).
@@ -87,7 +97,10 @@ fn invalid_numbers_of_nodes_are_refused() {
     let directory = TempDir::new().unwrap();
     let up = |arguments: &[&str]| {
         let mut command = executable();
-        command.args(["cluster", "up", "-d", "--dir"]).arg(directory.path().join("cluster")).args(arguments);
+        command
+            .args(["cluster", "up", "-d", "--dir"])
+            .arg(directory.path().join("cluster"))
+            .args(arguments);
         CommandResult::run(command)
     };
 
@@ -106,7 +119,16 @@ fn start_duplicate(cluster: &Cluster, data: &Path, extra_arguments: &[&str]) -> 
     let mut command = executable();
     command.current_dir(cluster.path().join("nodes/storage-1"));
     command
-        .args(["node", "storage", "--join", "--config", "node.toml", "--listen", "127.0.0.1:0", "--data"])
+        .args([
+            "node",
+            "storage",
+            "--join",
+            "--config",
+            "node.toml",
+            "--listen",
+            "127.0.0.1:0",
+            "--data",
+        ])
         .arg(data)
         .args(extra_arguments);
     command.spawn().expect("the program starts")
@@ -118,13 +140,17 @@ fn start_duplicate(cluster: &Cluster, data: &Path, extra_arguments: &[&str]) -> 
 #[test]
 fn a_second_process_of_a_node_replaces_a_silent_one() {
     let cluster = Cluster::start(1, 1);
-    cluster.run(&["settings", "set", "heartbeat_interval_ms=200ms", "suspect_after_ms=1s"]).succeeds();
+    cluster
+        .run(&["settings", "set", "heartbeat_interval_ms=200ms", "suspect_after_ms=1s"])
+        .succeeds();
     let data = cluster.scratch();
 
     let first_process = cluster.process("storage-1");
     suspend(first_process);
     let duplicate = start_duplicate(&cluster, data.path(), &[]);
-    wait_until("the second process has registered", || cluster.json(&["nodes"])["storage"][0]["incarnation"] == 2);
+    wait_until("the second process has registered", || {
+        cluster.json(&["nodes"])["storage"][0]["incarnation"] == 2
+    });
 
     kill_process(first_process, Signal::CONT).unwrap();
     wait_until("the first process ends", || {
@@ -146,7 +172,8 @@ fn a_second_process_of_a_node_replaces_a_silent_one() {
 
 /// Tests guarantee A66 (`docs/GUARANTEES.md`).
 ///
-/// If an actor (a restartable part of a node) keeps failing, the node exits. `status --actors` lists all actors.
+/// If an actor (a restartable part of a node) keeps failing, the node exits. `status --actors`
+/// lists all actors.
 #[test]
 fn a_node_ends_if_an_actor_keeps_failing() {
     let cluster = Cluster::start(1, 1);
@@ -154,12 +181,15 @@ fn a_node_ends_if_an_actor_keeps_failing() {
     let names: Vec<String> = nodes
         .iter()
         .flat_map(|node| node["actors"].as_array().cloned().unwrap_or_default())
-        .map(|actor| format!("{} {}", actor["name"].as_str().unwrap_or_default(), actor["restarts"]))
+        .map(|actor| {
+            format!("{} {}", actor["name"].as_str().unwrap_or_default(), actor["restarts"])
+        })
         .collect();
     assert!(nodes.len() == 2 && names.contains(&"HeartbeatActor 0".to_owned()), "{names:?}");
 
     cluster.launcher(&["stop", "storage-1"]).succeeds();
-    // Prepare a node that cannot save its cluster id. Let it create its store without reaching a metadata node, and then put a directory where it would write the id.
+    // Prepare a node that cannot save its cluster id. Let it create its store without reaching a
+    // metadata node, and then put a directory where it would write the id.
     let data = cluster.scratch();
     let first_run = start_duplicate(&cluster, data.path(), &["--metadata", "127.0.0.1:1"]);
     wait_until("the store exists", || data.path().join("STORE.copy").exists());

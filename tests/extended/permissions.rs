@@ -1,16 +1,18 @@
-//! Tests that each role can only send its own requests, and that a node cannot pretend to be another one.
+//! Tests that each role can only send its own requests, and that a node cannot pretend to be
+//! another one.
 
 use dfs_core::id::{BootId, Incarnation, Role, StoreId};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::chunk::ReadChunk;
 use dfs_core::wire::membership::{Heartbeat, Register};
 use dfs_core::wire::metadata::{
-    AddMetadataNode, AddUser, AdmitKey, ChangeMirror, ChangeSettings, ChangeUser, CheckUsage, DiscardUnknown,
-    ExcuseMembers, ExportKeySecret, FetchAccessKey, ForwardRequest, GiveUp, ImportKeySecret, Join, ListCredentials,
-    ListRevocations, ListUsers, Once, ProbePorts, RaiseLevel, ReadBackup, RemoveMetadataNode, RemoveUser,
-    RenewCertificate, ReportHost, RevokeKey, ServeAwaited, ServeForwarded, ServeSigned, SetBucketLimit, SetBucketOwner,
-    SetKeyHost, SetMembership, SetNodeMode, SetNote, SetSnapshotSchedule, SetUpUser, ShowAdmission, ShowUser,
-    SkipRevocationLists, StorageLoad, TakeSnapshot, WhoLeads,
+    AddMetadataNode, AddUser, AdmitKey, ChangeMirror, ChangeSettings, ChangeUser, CheckUsage,
+    DiscardUnknown, ExcuseMembers, ExportKeySecret, FetchAccessKey, ForwardRequest, GiveUp,
+    ImportKeySecret, Join, ListCredentials, ListRevocations, ListUsers, Once, ProbePorts,
+    RaiseLevel, ReadBackup, RemoveMetadataNode, RemoveUser, RenewCertificate, ReportHost,
+    RevokeKey, ServeAwaited, ServeForwarded, ServeSigned, SetBucketLimit, SetBucketOwner,
+    SetKeyHost, SetMembership, SetNodeMode, SetNote, SetSnapshotSchedule, SetUpUser, ShowAdmission,
+    ShowUser, SkipRevocationLists, StorageLoad, TakeSnapshot, WhoLeads,
 };
 use dfs_core::wire::request::{CHUNKS, MEMBERSHIP, NAMESPACE, NODE, REPLICAS};
 use dfs_core::wire::{Request, Service};
@@ -35,7 +37,10 @@ impl<const SERVICE: usize, const METHOD: u8> Request for Empty<SERVICE, METHOD> 
 }
 
 /// Sends one type of request without content, and returns the error, if any.
-pub type Call = for<'a> fn(&'a TestPeer, &'a Destination) -> Pin<Box<dyn Future<Output = Option<CallError>> + 'a>>;
+pub type Call = for<'a> fn(
+    &'a TestPeer,
+    &'a Destination,
+) -> Pin<Box<dyn Future<Output = Option<CallError>> + 'a>>;
 
 /// Returns a [`Call`] for each method of a service, starting at method 1.
 ///
@@ -53,8 +58,14 @@ pub fn all_calls(service: Service) -> Vec<Call> {
     }
 
     let namespace_calls = calls!(0: 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32 33 34 35 36 37 38 39 40 41 42 43 44 45 46 47 48 49 50 51 52 53 54 55 56 57 58 59 60 61 62 63 64 65 66 67 68 69 70 71 72 73 74 75 76 77 78 79 80 81 82 83 84 85 86 87 88 89 90 91 92 93 94 95 96 97 98 99 100 101 102 103 104 105 106 107 108 109 110 111 112 113 114 115 116 117 118 119 120 121 122 123 124 125 126 127 128 129 130 131 132 133 134 135 136 137 138 139 140 141 142 143 144 145 146 147 148 149 150);
-    let mut calls =
-        Service::ALL.into_iter().zip([namespace_calls, few::<1>(), few::<2>(), few::<3>(), few::<4>(), few::<5>()]);
+    let mut calls = Service::ALL.into_iter().zip([
+        namespace_calls,
+        few::<1>(),
+        few::<2>(),
+        few::<3>(),
+        few::<4>(),
+        few::<5>(),
+    ]);
     calls.find(|(candidate, _)| *candidate == service).expect("every service is listed").1
 }
 
@@ -63,7 +74,9 @@ pub fn all_calls(service: Service) -> Vec<Call> {
 /// They may send the requests for uploading and reading, and all requests about objects.
 fn is_for_gateways(service: Service, method: u8) -> bool {
     match service {
-        Service::Namespace => matches!(method, 1..=3 | 6 | 12 | 19 | 22 | 28 | 31 | 71 | 81..=97 | 141),
+        Service::Namespace => {
+            matches!(method, 1..=3 | 6 | 12 | 19 | 22 | 28 | 31 | 71 | 81..=97 | 141)
+        }
         Service::Chunks => !matches!(method, 3 | 4),
         _ => false,
     }
@@ -87,7 +100,9 @@ fn permitted_roles(service: Service, method: u8) -> &'static [Role] {
 /// Returns the [`permitted_roles`] for a method of the namespace service.
 fn namespace_roles(method: u8) -> &'static [Role] {
     match method {
-        ForwardRequest::METHOD | SetKeyHost::METHOD | ProbePorts::METHOD => &[Role::Client, Role::Admin],
+        ForwardRequest::METHOD | SetKeyHost::METHOD | ProbePorts::METHOD => {
+            &[Role::Client, Role::Admin]
+        }
         // These methods administer invitations, issuers and hosts.
         100..=102 | 106..=110 => &[Role::Admin],
         ListCredentials::METHOD
@@ -158,18 +173,27 @@ async fn each_role_can_only_send_its_own_requests() {
         for (call, method) in all_calls(service).into_iter().zip(1..) {
             let roles = permitted_roles(service, method);
             for (role, caller) in &callers {
-                let is_refused = call(caller, serving_node).await == Some(CallError::Refused(Refusal::NotPermitted));
-                // If a role may use the service at all, an unknown method is refused as unknown, and not as forbidden.
+                let is_refused = call(caller, serving_node).await
+                    == Some(CallError::Refused(Refusal::NotPermitted));
+                // If a role may use the service at all, an unknown method is refused as unknown,
+                // and not as forbidden.
                 let is_open = service == WhoLeads::SERVICE
                     && (method == WhoLeads::METHOD || NAMESPACE.requirement(method).is_none());
-                let is_permitted =
-                    roles.contains(role) || is_open || *role == Role::Gateway && is_for_gateways(service, method);
-                assert_eq!(is_refused, !is_permitted, "{role} sends request {method} to {service:?}");
+                let is_permitted = roles.contains(role)
+                    || is_open
+                    || *role == Role::Gateway && is_for_gateways(service, method);
+                assert_eq!(
+                    is_refused, !is_permitted,
+                    "{role} sends request {method} to {service:?}"
+                );
 
                 if let Some(wrong_node) = wrong_node {
                     let answer = call(caller, wrong_node).await;
                     let unknown = Some(CallError::Refused(Refusal::UnknownMethod));
-                    assert_eq!(answer, unknown, "{role} sends request {method} of {service:?} to {wrong_node}");
+                    assert_eq!(
+                        answer, unknown,
+                        "{role} sends request {method} of {service:?} to {wrong_node}"
+                    );
                 }
             }
         }
@@ -177,7 +201,10 @@ async fn each_role_can_only_send_its_own_requests() {
 
     for table in [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE] {
         let methods_tried = all_calls(table.service).len();
-        assert!(table.rows.iter().all(|row| usize::from(row.method) < methods_tried), "every request is tried");
+        assert!(
+            table.rows.iter().all(|row| usize::from(row.method) < methods_tried),
+            "every request is tried"
+        );
     }
 }
 
@@ -222,7 +249,9 @@ async fn a_storage_node_can_only_speak_for_itself() {
             address: node["address"].clone(),
         }
     };
-    wait_until("the second incarnation of node 1 is known", || registration("storage-1").incarnation == 2);
+    wait_until("the second incarnation of node 1 is known", || {
+        registration("storage-1").incarnation == 2
+    });
     let first_registration = registration("storage-1");
     let second_registration = registration("storage-2");
 
@@ -252,7 +281,8 @@ async fn a_storage_node_can_only_speak_for_itself() {
     second_node.call(&metadata, &heartbeat(1)).await.expect("its own heartbeat is accepted");
     assert_eq!(health(&cluster, 1), "dead");
 
-    // A registration with the store id and address of node 1 still registers node 2, because the certificate decides.
+    // A registration with the store id and address of node 1 still registers node 2, because the
+    // certificate decides.
     let text = |value: &serde_json::Value| value.as_str().expect("a text").to_owned();
     let address: SocketAddr = text(&first_registration.address).parse().unwrap();
     let store = StoreId(u128::from_str_radix(&text(&first_registration.store), 16).unwrap());
@@ -272,8 +302,12 @@ async fn a_storage_node_can_only_speak_for_itself() {
         load,
     };
 
-    let response = second_node.call(&metadata, &claim).await.expect("its own registration is accepted");
+    let response =
+        second_node.call(&metadata, &claim).await.expect("its own registration is accepted");
     assert!(response.incarnation > Incarnation(1));
-    assert_eq!((registration("storage-1"), health(&cluster, 1)), (first_registration, "dead".to_owned()));
+    assert_eq!(
+        (registration("storage-1"), health(&cluster, 1)),
+        (first_registration, "dead".to_owned())
+    );
     assert_ne!(registration("storage-2"), second_registration);
 }

@@ -23,15 +23,21 @@ fn one_metadata_disk_is_enough_to_recover_all_names() {
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
     wait_until("metadata-1 has caught up", || {
         let nodes = cluster.json(&["nodes"]);
-        let log_indexes: Vec<_> =
-            nodes["metadata"].as_array().expect("nodes").iter().map(|node| &node["log_index"]).collect();
+        let log_indexes: Vec<_> = nodes["metadata"]
+            .as_array()
+            .expect("nodes")
+            .iter()
+            .map(|node| &node["log_index"])
+            .collect();
         log_indexes.windows(2).all(|pair| pair[0] == pair[1])
     });
 
     // Lose all metadata disks except the first.
     let lost_disks = lose_disks(&cluster);
-    std::fs::rename(lost_disks.path().join("metadata-1"), cluster.data("metadata-1")).expect("its data");
-    recover(&cluster, &["--from", text(&backup)]).fails(1, "the data directory contains metadata already");
+    std::fs::rename(lost_disks.path().join("metadata-1"), cluster.data("metadata-1"))
+        .expect("its data");
+    recover(&cluster, &["--from", text(&backup)])
+        .fails(1, "the data directory contains metadata already");
     let dry_run = recover(&cluster, &["--dry-run"]).succeeds();
     assert!(dry_run.stderr.contains("about 2 files"), "{}", dry_run.stderr);
 

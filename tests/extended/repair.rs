@@ -25,19 +25,26 @@ fn repair_starts_as_soon_as_a_node_can_store_copies() {
 
     cluster.launcher(&["kill", "storage-1"]).succeeds();
     wait_until("node 1 is dead", || health(&cluster, 1) == "dead");
-    assert!(copies(&cluster, "file").iter().all(|chunk| chunk.holders.contains(&1)), "its copies are still listed");
+    assert!(
+        copies(&cluster, "file").iter().all(|chunk| chunk.holders.contains(&1)),
+        "its copies are still listed"
+    );
 
     cluster.launcher(&["restart", "storage-4"]).succeeds();
     let expected = BTreeSet::from([2, 3, 4]);
     wait_within(REPAIRED_WITHIN, "node 4 has the copies", || {
-        copies(&cluster, "file").iter().all(|chunk| chunk.holders == expected && chunk.verified == expected)
+        copies(&cluster, "file")
+            .iter()
+            .all(|chunk| chunk.holders == expected && chunk.verified == expected)
     });
     assert!(cluster.get("file") == content);
 }
 
 /// Tests guarantees A23 and A40 (`docs/GUARANTEES.md`).
 ///
-/// A file is uploaded while a node is down. When that node returns, it gets the third replica, even if the other storage nodes have restarted and forgotten that it is missing. The restarts lose no replica.
+/// A file is uploaded while a node is down. When that node returns, it gets the third replica, even
+/// if the other storage nodes have restarted and forgotten that it is missing. The restarts lose no
+/// replica.
 #[test]
 fn a_degraded_upload_is_repaired_even_if_all_nodes_restart() {
     let cluster = start_cluster(1, 3);
@@ -67,7 +74,8 @@ fn a_degraded_upload_is_repaired_even_if_all_nodes_restart() {
 /// Returns the replication receipts that a stopped metadata node has stored, oldest first.
 fn receipts(cluster: &Cluster, node: &str) -> Vec<ReceiptRecord> {
     let data = cluster.data(node);
-    let name = inspect::state_store(&DirectoryDisk::open(&data).expect("a data directory")).expect("a state");
+    let name = inspect::state_store(&DirectoryDisk::open(&data).expect("a data directory"))
+        .expect("a state");
     let store = FjallStores::new(&data.join("stores")).open(&name).expect("its store");
     let view = store.snapshot();
 
@@ -83,7 +91,8 @@ fn receipts(cluster: &Cluster, node: &str) -> Vec<ReceiptRecord> {
 
 /// Tests guarantee A46 (`docs/GUARANTEES.md`).
 ///
-/// Two of five storage nodes are killed at the same time. Each remaining node first copies the chunks whose last replica it holds.
+/// Two of five storage nodes are killed at the same time. Each remaining node first copies the
+/// chunks whose last replica it holds.
 #[test]
 fn chunks_with_one_copy_are_repaired_before_those_with_two() {
     // The file has many small chunks, in groups that are stored on different nodes.
@@ -96,8 +105,9 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
     let file = file.to_str().expect("a path");
     cluster.run(&["upload", "-f", file, "-n", "file", "--chunk-size", "64KiB"]).succeeds();
 
-    let holders =
-        || -> Vec<BTreeSet<u64>> { copies(&cluster, "file").into_iter().map(|chunk| chunk.holders).collect() };
+    let holders = || -> Vec<BTreeSet<u64>> {
+        copies(&cluster, "file").into_iter().map(|chunk| chunk.holders).collect()
+    };
     wait_until("three copies of each", || holders().iter().all(|holders| holders.len() == 3));
     let holders_before = holders();
     assert_eq!(holders_before.len(), CHUNKS);
@@ -105,15 +115,25 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
     // Choose two holders of the first chunk, so that at least this chunk is left with one replica.
     let victims = BTreeSet::from_iter(holders_before[0].iter().copied().take(2));
     let survivors = &BTreeSet::from_iter(1..=5) - &victims;
-    let urgent_chunks = holders_before.iter().filter(|holders| holders.intersection(&survivors).count() == 1).count();
+    let urgent_chunks = holders_before
+        .iter()
+        .filter(|holders| holders.intersection(&survivors).count() == 1)
+        .count();
     assert!(
         urgent_chunks > 0 && urgent_chunks < CHUNKS,
         "by chance, {urgent_chunks} of {CHUNKS} chunks have one copy left"
     );
 
-    // Use a long timeout while killing the nodes, so that the leader does not declare one dead before the other.
+    // Use a long timeout while killing the nodes, so that the leader does not declare one dead
+    // before the other.
     cluster
-        .run(&["settings", "set", "heartbeat_interval_ms=300ms", "suspect_after_ms=1s", "dead_after_ms=1h"])
+        .run(&[
+            "settings",
+            "set",
+            "heartbeat_interval_ms=300ms",
+            "suspect_after_ms=1s",
+            "dead_after_ms=1h",
+        ])
         .succeeds();
     for node in victims {
         cluster.launcher(&["kill", &format!("storage-{node}")]).succeeds();
@@ -125,7 +145,8 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
     wait_within(REPAIRED_WITHIN, "every chunk has three copies again", || {
         let status = cluster.run(&["status", "--json"]);
         let status: serde_json::Value = serde_json::from_str(&status.stdout).unwrap_or_default();
-        status["repair"]["missing_copies"] == 0 && status["repair"]["copies_made"].as_u64() > Some(0)
+        status["repair"]["missing_copies"] == 0
+            && status["repair"]["copies_made"].as_u64() > Some(0)
     });
     assert!(holders().iter().all(|holders| *holders == survivors));
     assert!(cluster.get("file") == content);
@@ -133,9 +154,9 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
     cluster.launcher(&["stop", "metadata-1"]).succeeds();
     let receipts = receipts(&cluster, "metadata-1");
     let new_copies = || {
-        receipts
-            .iter()
-            .filter(|receipt| matches!(receipt.change, CopyChange::Made { reason: CopyReason::NodeDead, .. }))
+        receipts.iter().filter(|receipt| {
+            matches!(receipt.change, CopyChange::Made { reason: CopyReason::NodeDead, .. })
+        })
     };
 
     let mut copies_per_chunk: BTreeMap<_, usize> = BTreeMap::new();
@@ -143,11 +164,15 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
         *copies_per_chunk.entry(receipt.chunk).or_default() += 1;
     }
 
-    // For each source node, list how many replicas each chunk had left, in the order of the chunks' first repairs.
+    // For each source node, list how many replicas each chunk had left, in the order of the chunks'
+    // first repairs.
     let mut counts_by_source: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
     let mut seen_chunks = BTreeSet::new();
     for receipt in new_copies().filter(|receipt| seen_chunks.insert(receipt.chunk)) {
-        counts_by_source.entry(receipt.source).or_default().push(3 - copies_per_chunk[&receipt.chunk]);
+        counts_by_source
+            .entry(receipt.source)
+            .or_default()
+            .push(3 - copies_per_chunk[&receipt.chunk]);
     }
 
     assert_eq!(
@@ -157,8 +182,16 @@ fn chunks_with_one_copy_are_repaired_before_those_with_two() {
     );
     assert!(copies_per_chunk.values().all(|copies| *copies <= 2));
     for (source, replica_counts) in counts_by_source {
-        // A node starts all urgent copies before any other. So an urgent copy can finish after a less urgent one only if they ran at the same time.
-        let late_copies = replica_counts.iter().skip_while(|count| **count == 1).filter(|count| **count == 1).count();
-        assert!(late_copies < dfs_core::limit::COPIES_AT_ONCE_MAX, "node {source}: {replica_counts:?}");
+        // A node starts all urgent copies before any other. So an urgent copy can finish after a
+        // less urgent one only if they ran at the same time.
+        let late_copies = replica_counts
+            .iter()
+            .skip_while(|count| **count == 1)
+            .filter(|count| **count == 1)
+            .count();
+        assert!(
+            late_copies < dfs_core::limit::COPIES_AT_ONCE_MAX,
+            "node {source}: {replica_counts:?}"
+        );
     }
 }

@@ -19,7 +19,9 @@ fn files_without_a_live_copy_are_named_and_their_node_is_removed_only_by_force()
     let report = cluster.run(&["fsck"]).fails(7, "1 chunk has no live copy").stdout;
     assert!(report.contains("photos/a") && report.contains("photos/b"), "{report}");
 
-    cluster.run(&["nodes", "remove", &node]).fails(6, "the only copy of 1 chunk, such as of photos/");
+    cluster
+        .run(&["nodes", "remove", &node])
+        .fails(6, "the only copy of 1 chunk, such as of photos/");
     cluster.run(&["nodes", "remove", &node, "--force"]).succeeds();
     cluster.run(&["fsck"]).fails(7, "1 chunk has no live copy");
 }

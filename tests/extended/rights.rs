@@ -6,7 +6,8 @@ use dfs_tests::cluster::{Cluster, bytes};
 
 /// Tests guarantee 141.
 ///
-/// A read token covers a whole blob, including overwritten bytes. So a copy that other users can read must not share such a blob.
+/// A read token covers a whole blob, including overwritten bytes. So a copy that other users can
+/// read must not share such a blob.
 #[tokio::test]
 async fn a_copy_to_other_grants_does_not_share_overwritten_bytes() {
     let cluster = Cluster::shared();
@@ -22,11 +23,17 @@ async fn a_copy_to_other_grants_does_not_share_overwritten_bytes() {
     content[500..506].fill(b'x');
 
     for (copy_name, is_shared) in [("cut/private/copy", true), ("cut/public/copy", false)] {
-        let copy =
-            client.tree().copy_revision(&edited_file, name(copy_name), dfs_client::Replace::Never).await.unwrap();
+        let copy = client
+            .tree()
+            .copy_revision(&edited_file, name(copy_name), dfs_client::Replace::Never)
+            .await
+            .unwrap();
         let extents = client.tree().extents(copy.revision()).await.unwrap();
         assert_eq!(extents.iter().any(|extent| Some(extent.blob) == original.blob), is_shared);
-        assert!(client.get(copy_name).await.unwrap() == content && copy.attributes == edited_file.attributes);
+        assert!(
+            client.get(copy_name).await.unwrap() == content
+                && copy.attributes == edited_file.attributes
+        );
     }
 }
 

@@ -15,7 +15,8 @@ fn nodes_survive_random_datagrams() {
 
     let nodes = cluster.json(&["nodes"]);
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let all_nodes = nodes["metadata"].as_array().unwrap().iter().chain(nodes["storage"].as_array().unwrap());
+    let all_nodes =
+        nodes["metadata"].as_array().unwrap().iter().chain(nodes["storage"].as_array().unwrap());
     for node in all_nodes {
         let address = node["address"].as_str().unwrap();
         for size in [1_usize, 20, 1199, 1200, 1452, 9000, 60_000] {
@@ -51,7 +52,8 @@ fn a_key_that_others_can_read_is_refused() {
 /// Tests guarantee A94 (`docs/GUARANTEES.md`).
 #[test]
 fn certificates_that_expire_soon_are_reported_and_renewed_while_nodes_run() {
-    // Give these nodes their own authority, because a cluster that signs certificates would renew them at once.
+    // Give these nodes their own authority, because a cluster that signs certificates would renew
+    // them at once.
     let cluster = Cluster::empty();
     let scratch = cluster.scratch();
     let metadata = cluster.free_address();
@@ -63,20 +65,33 @@ fn certificates_that_expire_soon_are_reported_and_renewed_while_nodes_run() {
     CommandResult::run(command("certs dev --dir certs")).succeeds();
 
     let node = |role: &str, address: &str, start: &str| {
-        let files =
-            format!("--data {role} --ca certs/ca.pem --certificate certs/{role}-1.pem --key certs/{role}-1.key");
+        let files = format!(
+            "--data {role} --ca certs/ca.pem --certificate certs/{role}-1.pem --key \
+             certs/{role}-1.key"
+        );
         let parent = std::process::id();
-        let mut node =
-            command(&format!("node {role} --node 1 --listen {address} {files} {start} --end-with-parent {parent}"));
-        node.stderr(std::fs::File::create(scratch.path().join(format!("{role}.log"))).unwrap()).spawn().unwrap()
+        let mut node = command(&format!(
+            "node {role} --node 1 --listen {address} {files} {start} --end-with-parent {parent}"
+        ));
+        node.stderr(std::fs::File::create(scratch.path().join(format!("{role}.log"))).unwrap())
+            .spawn()
+            .unwrap()
     };
     let nodes = [
         node("metadata", &metadata, &format!("--init --members 1={metadata}")),
-        node("storage", &cluster.free_address(), &format!("--join --metadata {metadata} --reserve-bytes 0")),
+        node(
+            "storage",
+            &cluster.free_address(),
+            &format!("--join --metadata {metadata} --reserve-bytes 0"),
+        ),
     ];
 
     let files = "ca = 'certs/ca.pem'\ncertificate = 'certs/client.pem'\nkey = 'certs/client.key'";
-    std::fs::write(scratch.path().join("client.toml"), format!("addresses = ['{metadata}']\n{files}")).unwrap();
+    std::fs::write(
+        scratch.path().join("client.toml"),
+        format!("addresses = ['{metadata}']\n{files}"),
+    )
+    .unwrap();
     let status = || CommandResult::run(command("status --cluster ./client.toml")).stdout;
     let log = || std::fs::read_to_string(scratch.path().join("storage.log")).unwrap();
     wait_until("both nodes run", || status().contains("1 of 1 alive"));
@@ -102,7 +117,11 @@ fn the_certificates_of_a_local_cluster_can_be_renewed_by_hand() {
     let cluster = Cluster::start(1, 1);
     let directory = cluster.path().join("certs");
 
-    cluster.run(&["certs", "renew", "--days", "10", "--dir", directory.to_str().unwrap()]).succeeds();
-    wait_until("the node warns", || cluster.launcher(&["logs", "storage-1"]).stdout.contains("is valid only until"));
+    cluster
+        .run(&["certs", "renew", "--days", "10", "--dir", directory.to_str().unwrap()])
+        .succeeds();
+    wait_until("the node warns", || {
+        cluster.launcher(&["logs", "storage-1"]).stdout.contains("is valid only until")
+    });
     cluster.put("file", b"content");
 }

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 /// Tests guarantees A26 and A27 (`docs/GUARANTEES.md`).
 ///
-/// The time limit is longer than guaranteed, because the test machine may be busy. The simulator checks the real limit.
+/// The time limit is longer than guaranteed, because the test machine may be busy. The simulator
+/// checks the real limit.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 fn a_hanging_node_hardly_delays_readers() {
@@ -17,7 +18,10 @@ fn a_hanging_node_hardly_delays_readers() {
     let time_download = |case: &str| {
         let start = Instant::now();
         // Download to standard output, because a file would add the time of an fsync.
-        let output = finish(cluster.command(&["download", "-n", "file", "-o", "-"]).spawn().unwrap(), TIMEOUT);
+        let output = finish(
+            cluster.command(&["download", "-n", "file", "-o", "-"]).spawn().unwrap(),
+            TIMEOUT,
+        );
         assert!(output.status.success() && output.stdout == content, "{case}");
         start.elapsed()
     };
@@ -27,11 +31,15 @@ fn a_hanging_node_hardly_delays_readers() {
         let paused = PausedNode::new(&cluster, node);
         let duration = time_download(node);
         drop(paused);
-        assert!(duration < baseline + Duration::from_secs(3), "{node}: {duration:?} instead of {baseline:?}");
+        assert!(
+            duration < baseline + Duration::from_secs(3),
+            "{node}: {duration:?} instead of {baseline:?}"
+        );
     }
 
     // While two of the three storage nodes are paused, the third one sends the whole file.
-    let _paused_nodes = [PausedNode::new(&cluster, "storage-1"), PausedNode::new(&cluster, "storage-3")];
+    let _paused_nodes =
+        [PausedNode::new(&cluster, "storage-1"), PausedNode::new(&cluster, "storage-3")];
     let duration = time_download("two nodes paused");
     assert!(duration < baseline + Duration::from_secs(4), "{duration:?} instead of {baseline:?}");
 }

@@ -13,17 +13,28 @@ fn the_verdict_follows_the_loss_of_copies() {
     wait_for_check(&cluster, 0, "DFS OK - healthy\n");
 
     cluster.launcher(&["kill", "storage-3"]).succeeds();
-    wait_for_check(&cluster, 1, "DFS WARNING - degraded: 2 chunks have too few copies (and 1 other problem)");
+    wait_for_check(
+        &cluster,
+        1,
+        "DFS WARNING - degraded: 2 chunks have too few copies (and 1 other problem)",
+    );
     wait_until("status names the verdict, the node and a command", || {
         let screen = cluster.run(&["status"]).stdout;
-        let positions = ["degraded: 2 problems\n", "storage-3 is dead\n", " dfs-cli why storage-3\n", "\nleader "];
+        let positions = [
+            "degraded: 2 problems\n",
+            "storage-3 is dead\n",
+            " dfs-cli why storage-3\n",
+            "\nleader ",
+        ];
         let positions = positions.map(|part| screen.find(part));
         positions[0] == Some(0) && positions.is_sorted()
     });
     wait_until("the leader names the file", || {
-        let files = ask(&cluster, async |admin| admin.degraded_files().await).expect("the files").files;
+        let files =
+            ask(&cluster, async |admin| admin.degraded_files().await).expect("the files").files;
         // `lacking.0[2]` counts the chunks that have two live replicas.
-        let summaries = files.iter().map(|file| (file.name.to_string(), file.copies, file.lacking.0[2]));
+        let summaries =
+            files.iter().map(|file| (file.name.to_string(), file.copies, file.lacking.0[2]));
         summaries.eq([("photos/cat.jpg".to_owned(), 3, 2)])
     });
 
@@ -31,7 +42,11 @@ fn the_verdict_follows_the_loss_of_copies() {
     cluster.run(&["replication", "--name", "photos/cat.jpg", "--copies", "3"]).succeeds();
     cluster.run(&["settings", "set", "replication=1"]).succeeds();
     cluster.launcher(&["kill", "storage-2"]).succeeds();
-    wait_for_check(&cluster, 2, "DFS CRITICAL - data at risk: 2 chunks have only one live copy left");
+    wait_for_check(
+        &cluster,
+        2,
+        "DFS CRITICAL - data at risk: 2 chunks have only one live copy left",
+    );
     let status = cluster.json(&["status"]);
     assert!(status["chunks"] == 2 && status["verdict"] != "healthy", "{status}");
 
@@ -40,7 +55,11 @@ fn the_verdict_follows_the_loss_of_copies() {
 
     cluster.launcher(&["kill", "metadata-1"]).succeeds();
     let check = cluster.run(&["status", "--check", "--json", "--timeout", "1s"]);
-    assert!(check.code == 2 && check.stdout.contains(r#""verdict": "unavailable""#), "{}", check.stdout);
+    assert!(
+        check.code == 2 && check.stdout.contains(r#""verdict": "unavailable""#),
+        "{}",
+        check.stdout
+    );
 }
 
 /// Tests guarantee A180 (`docs/GUARANTEES.md`).
@@ -90,11 +109,19 @@ fn full_disks_are_called_full_and_the_advice_frees_space() {
     cluster.run(&["delete", "a"]).succeeds();
 
     fill_disk(&cluster, "storage-1", "");
-    wait_for_check(&cluster, 2, "DFS CRITICAL - unavailable: uploads cannot be acknowledged: the disks are full");
+    wait_for_check(
+        &cluster,
+        2,
+        "DFS CRITICAL - unavailable: uploads cannot be acknowledged: the disks are full",
+    );
     wait_until("all advice is to make room", || {
-        let problems = cluster.json(&["status"])["problems"].as_array().cloned().unwrap_or_default();
+        let problems =
+            cluster.json(&["status"])["problems"].as_array().cloned().unwrap_or_default();
         let serious_problems = problems.iter().filter(|problem| problem["severity"] != "notice");
-        let frees_space = |text: &str| text.contains("disks add") && text.contains("purge` deleted files");
-        serious_problems.map(|problem| frees_space(problem["advice"].as_str().unwrap())).eq([true, true])
+        let frees_space =
+            |text: &str| text.contains("disks add") && text.contains("purge` deleted files");
+        serious_problems
+            .map(|problem| frees_space(problem["advice"].as_str().unwrap()))
+            .eq([true, true])
     });
 }

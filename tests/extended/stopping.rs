@@ -24,7 +24,12 @@ impl ChildNode {
 
         let (role, _) = node.split_once('-').expect("a role and a number");
         let mut command = executable();
-        command.current_dir(cluster.path().join("nodes").join(node)).args(["node", role, "--config", "node.toml"]);
+        command.current_dir(cluster.path().join("nodes").join(node)).args([
+            "node",
+            role,
+            "--config",
+            "node.toml",
+        ]);
         command.stdout(Stdio::null());
         ChildNode(Some(command.spawn().expect("the executable starts")))
     }
@@ -60,15 +65,19 @@ fn assert_success(output: &Output) {
 
 /// Tests guarantee A64 (`docs/GUARANTEES.md`).
 ///
-/// The node finishes running transfers and refuses new ones. It waits only a limited time for a transfer that hangs. Its exit code is 0.
+/// The node finishes running transfers and refuses new ones. It waits only a limited time for a
+/// transfer that hangs. Its exit code is 0.
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "this test runs outside of nodes")]
 async fn a_stopping_storage_node_finishes_running_transfers() {
     let cluster = Cluster::start(1, 1);
     let node = ChildNode::start(&cluster, "storage-1");
-    wait_until("the node has registered again", || cluster.json(&["nodes"])["storage"][0]["incarnation"] == 2);
+    wait_until("the node has registered again", || {
+        cluster.json(&["nodes"])["storage"][0]["incarnation"] == 2
+    });
 
-    // Use two clients, so that the upload of `writer` stays open. Otherwise the node would delete its chunk.
+    // Use two clients, so that the upload of `writer` stays open. Otherwise the node would delete
+    // its chunk.
     let reader = ChunkWriter::new(&cluster).await;
     let writer = ChunkWriter::new(&cluster).await;
 
@@ -80,7 +89,8 @@ async fn a_stopping_storage_node_finishes_running_transfers() {
     // Begin a read, a write, and another write that never sends its bytes.
     let (mut read_exchange, answer) = reader.begin_read(&read_request).await.unwrap();
     read_exchange.expect_payload(u64::from(answer.length));
-    let mut received_bytes = read_exchange.receive_payload(100_000).await.unwrap().expect("payload").to_vec();
+    let mut received_bytes =
+        read_exchange.receive_payload(100_000).await.unwrap().expect("payload").to_vec();
     let (mut write_exchange, answer) = writer.offer(1, new_content.len()).await.unwrap();
     assert_eq!(answer, WriteAnswer::Send);
     write_exchange.send_payload(Bytes::copy_from_slice(&new_content[..1_000_000])).await.unwrap();
@@ -142,7 +152,9 @@ fn users_do_not_notice_nodes_that_are_stopped() {
         })
         .collect();
     let storage = ChildNode::start(&cluster, "storage-2");
-    wait_until("all storage nodes are alive", || cluster.json(&["status"])["storage"]["alive"] == 4);
+    wait_until("all storage nodes are alive", || {
+        cluster.json(&["status"])["storage"]["alive"] == 4
+    });
 
     let scratch = cluster.scratch();
     let content = bytes(48_000_000, 66);

@@ -6,7 +6,9 @@ use dfs_tests::cluster::Cluster;
 use dfs_tests::metrics::metrics;
 use dfs_tests::s3::S3;
 use dfs_tests::sync::User;
-use dfs_transfer::{Comparison, Event, FileProgress, Goal, Kept, Observer, Options, SaveObserver, Side, Transfer};
+use dfs_transfer::{
+    Comparison, Event, FileProgress, Goal, Kept, Observer, Options, SaveObserver, Side, Transfer,
+};
 use dfs_transport::world::World;
 use std::cell::RefCell;
 use std::fs::{self, Permissions};
@@ -25,7 +27,8 @@ fn a_tree_stays_the_same_on_every_route() {
     user.create_source();
 
     let sync_all = || {
-        let routes = ["source dfs:sync/a", "dfs:sync/a/ dfs:sync/b", "dfs:sync/b other:", "other: copy"];
+        let routes =
+            ["source dfs:sync/a", "dfs:sync/a/ dfs:sync/b", "dfs:sync/b other:", "other: copy"];
         let changes = routes.map(|route| user.sync(&format!("--delete {route}")));
         assert_eq!(user.tree("source"), user.tree("copy"));
         changes
@@ -46,14 +49,16 @@ fn a_tree_stays_the_same_on_every_route() {
         user.write(&format!("source/{name}"), "new");
     }
 
-    let expected = "copy a/b, copy d/e, copy link, delete a, delete d/e/, delete d/e/f, delete gone/, delete gone/x, \
-                    delete link, link more, mkdir a/, update a.txt, update d/touched";
+    let expected = "copy a/b, copy d/e, copy link, delete a, delete d/e/, delete d/e/f, delete \
+                    gone/, delete gone/x, delete link, link more, mkdir a/, update a.txt, update \
+                    d/touched";
     assert_eq!(sync_all(), [expected; 4]);
 
     // Only --checksum sees a change that keeps the size and the time.
     user.write("source/d/same", "D/SAME");
     user.set_time("source/d/same", 1000);
-    for route in ["source dfs:sync/a", "dfs:sync/a dfs:sync/b", "dfs:sync/b other:", "other: copy"] {
+    for route in ["source dfs:sync/a", "dfs:sync/a dfs:sync/b", "dfs:sync/b other:", "other: copy"]
+    {
         assert_eq!(user.changes(route), "");
         assert_eq!(user.changes(&format!("--checksum {route}")), "copy d/same");
     }
@@ -83,7 +88,10 @@ fn nothing_is_written_through_a_local_link() {
     let outside = user.tree("outside");
 
     let changes = user.changes("--delete dfs:sync-links copy");
-    assert_eq!(changes, "copy d/x, copy f, delete d, delete f, delete surplus, mkdir d/, skip escape");
+    assert_eq!(
+        changes,
+        "copy d/x, copy f, delete d, delete f, delete surplus, mkdir d/, skip escape"
+    );
     assert_eq!(user.sync("--all-links dfs:sync-links copy"), "copy escape");
     assert_eq!((user.tree("outside"), user.tree("copy")), (outside, user.tree("source")));
 }
@@ -100,7 +108,9 @@ fn an_unchanged_tree_needs_one_request_per_thousand_entries() {
 
     let requests = || -> f64 {
         let page = metrics(&cluster.address("metadata-1"));
-        let lines = page.lines().filter(|line| line.starts_with("dfs_requests_total{service=\"namespace\""));
+        let lines = page
+            .lines()
+            .filter(|line| line.starts_with("dfs_requests_total{service=\"namespace\""));
         lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
     };
 
@@ -108,7 +118,8 @@ fn an_unchanged_tree_needs_one_request_per_thousand_entries() {
         let before = requests();
         let totals = user.run(&format!("sync --delete --json {route}")).succeeds().stdout;
         assert!(totals.lines().count() == 1 && totals.contains(r#""unchanged":1100"#), "{totals}");
-        // Expect two pages and a few lookups, which a busy machine may retry. One request per directory would exceed the limit.
+        // Expect two pages and a few lookups, which a busy machine may retry. One request per
+        // directory would exceed the limit.
         assert!((2.0..25.0).contains(&(requests() - before)), "{route}: {}", requests() - before);
     }
 }
@@ -167,9 +178,13 @@ async fn a_file_that_vanishes_from_the_source_is_only_reported() {
 
     let source = &Side::local(user.path("source"));
     let target = &Side::cluster(world, client, "vanish".parse().ok(), String::new());
-    let options = &Options::new(Goal::Mirror(Comparison { deletes: true, ..Comparison::default() }));
+    let options =
+        &Options::new(Goal::Mirror(Comparison { deletes: true, ..Comparison::default() }));
     let observer = &Deleter { file: user.path("source/a"), results: RefCell::default() };
-    Transfer { world, source, target, options, observer, kept: &Kept::default() }.run().await.unwrap();
+    Transfer { world, source, target, options, observer, kept: &Kept::default() }
+        .run()
+        .await
+        .unwrap();
 
     assert_eq!(observer.results.take(), ["a Ok(Vanished)", "surplus Ok(Deleted)"]);
     assert_eq!(cluster.get("vanish/a"), b"old");
@@ -197,11 +212,16 @@ async fn copies_in_another_cluster_have_all_attributes_and_objects_keep_their_et
     let change_attributes = async |name: &str, owner: u32, value: Option<&str>| {
         let owner = Some(FileOwner { user: owner, group: 7 });
         let mode = Some(0o700.into());
-        let extended = ExtendedChange { name: "user.note".to_owned(), value: value.map(Into::into) };
+        let extended =
+            ExtendedChange { name: "user.note".to_owned(), value: value.map(Into::into) };
         let name: FileName = format!("{source}/{name}").parse().unwrap();
         source_client
             .tree()
-            .set_attributes(name, AttributeChange { owner, mode, ..AttributeChange::default() }, Some(extended))
+            .set_attributes(
+                name,
+                AttributeChange { owner, mode, ..AttributeChange::default() },
+                Some(extended),
+            )
             .await
             .unwrap();
     };
@@ -243,12 +263,20 @@ async fn copies_in_another_cluster_have_all_attributes_and_objects_keep_their_et
     user.run(&format!("cp dfs:{source}/d/page other:{target}/single")).succeeds();
     user.run(&format!("cp dfs:{source}/empty other:{target}/single")).fails(4, "already exists");
     for (key, copy) in [("d/page", "d/page"), ("empty", "empty"), ("d/page", "single")] {
-        assert_eq!(headers(&target_s3, format!("/{target}/{copy}")), headers(&source_s3, format!("/{source}/{key}")));
+        assert_eq!(
+            headers(&target_s3, format!("/{target}/{copy}")),
+            headers(&source_s3, format!("/{source}/{key}"))
+        );
     }
 
     // A change of the metadata alone makes `sync` copy the object again.
-    let copy = source_s3.put(&format!("/{source}/empty")).header("x-amz-copy-source", format!("/{source}/empty"));
-    copy.header("x-amz-metadata-directive", "REPLACE").header("x-amz-meta-color", "blue").send().succeeds();
+    let copy = source_s3
+        .put(&format!("/{source}/empty"))
+        .header("x-amz-copy-source", format!("/{source}/empty"));
+    copy.header("x-amz-metadata-directive", "REPLACE")
+        .header("x-amz-meta-color", "blue")
+        .send()
+        .succeeds();
     assert_eq!(user.sync(&format!("dfs:{source} other:{target}")), "copy empty");
 
     // This copy has the right bytes and attributes, but no ETag.

@@ -23,14 +23,19 @@ fn an_interrupted_upload_says_how_to_resume_and_starts_over_if_the_source_change
     // If the size of the local file has changed, the upload starts over.
     std::fs::write(&file, &content[..CHUNKS * CHUNK - 1]).unwrap();
     let result = cluster.run(&arguments(&file, "a13")).succeeds();
-    assert!(result.stderr.contains("the size of the file has changed; starting over"), "{}", result.stderr);
+    assert!(
+        result.stderr.contains("the size of the file has changed; starting over"),
+        "{}",
+        result.stderr
+    );
     assert!(!result.stderr.contains("resuming"), "{}", result.stderr);
     assert!(cluster.get("a13") == content[..CHUNKS * CHUNK - 1]);
 
     let mut checksum_arguments = arguments(&file, "compared");
     interrupt_upload(&cluster, &file, "compared", Signal::TERM);
 
-    // The file has the same size but another time and content. `--checksum` compares only the content.
+    // The file has the same size but another time and content. `--checksum` compares only the
+    // content.
     let modified = file.metadata().unwrap().modified().unwrap() - Duration::from_secs(60);
     let mut new_content = content[..CHUNKS * CHUNK - 1].to_vec();
     new_content[10] ^= 1;
@@ -40,7 +45,11 @@ fn an_interrupted_upload_says_how_to_resume_and_starts_over_if_the_source_change
     checksum_arguments.push("--checksum".to_owned());
     let result = cluster.run(&checksum_arguments).succeeds();
     assert!(result.stderr.contains("of 200 chunks are already uploaded"), "{}", result.stderr);
-    assert!(result.stderr.contains("uploaded 1 chunk again because the file had changed"), "{}", result.stderr);
+    assert!(
+        result.stderr.contains("uploaded 1 chunk again because the file had changed"),
+        "{}",
+        result.stderr
+    );
     assert!(cluster.get("compared") == new_content);
 }
 
@@ -64,7 +73,11 @@ fn a_resumed_upload_never_mixes_two_versions_of_a_file() {
     std::fs::File::options().write(true).open(&file).unwrap().set_modified(modified).unwrap();
 
     let result = cluster.run(&arguments(&file, "image")).succeeds();
-    assert!(result.stderr.contains("uploaded 1 chunk again because the file had changed"), "{}", result.stderr);
+    assert!(
+        result.stderr.contains("uploaded 1 chunk again because the file had changed"),
+        "{}",
+        result.stderr
+    );
     assert!(cluster.get("image") == content);
 }
 
@@ -81,14 +94,19 @@ fn a_file_that_changes_while_it_is_uploaded_is_refused_unless_it_only_grows() {
     let touch = || open().set_modified(std::time::SystemTime::UNIX_EPOCH).unwrap();
     for change in [&shrink as &dyn Fn(), &touch] {
         std::fs::write(&file, &content).unwrap();
-        upload_with_pause(&cluster, &file, "changing", |_| change()).fails(9, file.to_str().unwrap());
+        upload_with_pause(&cluster, &file, "changing", |_| change())
+            .fails(9, file.to_str().unwrap());
         assert!(cluster.names("").is_empty());
     }
 
     std::fs::write(&file, &content).unwrap();
     let grow = || open().set_len((CHUNKS * CHUNK + 1) as u64).unwrap();
     let result = upload_with_pause(&cluster, &file, "growing", |_| grow()).succeeds();
-    assert!(result.stderr.contains("has grown in the meantime; its first 50 MiB are stored"), "{}", result.stderr);
+    assert!(
+        result.stderr.contains("has grown in the meantime; its first 50 MiB are stored"),
+        "{}",
+        result.stderr
+    );
     assert!(cluster.get("growing") == content);
 }
 
@@ -102,7 +120,8 @@ fn an_upload_under_nohup_continues_without_its_terminal() {
     let mut nohup = Command::new("nohup");
     nohup.arg(command.get_program()).args(command.get_args());
     nohup.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    let mut child = nohup.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child =
+        nohup.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
 
     let content = bytes(1_000_000, 18);
     let mut input = child.stdin.take().unwrap();
@@ -145,6 +164,9 @@ fn a_hanging_node_hardly_delays_an_upload() {
     drop(paused);
 
     result.succeeds();
-    assert!(duration < limit, "{duration:?} after the node was paused; a whole upload takes {baseline:?}");
+    assert!(
+        duration < limit,
+        "{duration:?} after the node was paused; a whole upload takes {baseline:?}"
+    );
     assert!(cluster.get("a22") == content);
 }

@@ -12,8 +12,18 @@ fn verify_names_what_it_cannot_check() {
 
     cluster.put_replicated("a", b"content");
     cluster.launcher(&["kill", "storage-2"]).succeeds();
-    let result = cluster.run(&["verify", "--name", "a", "--timeout", "2s"]).fails(5, "1 copy was not checked");
+    let result = cluster
+        .run(&["verify", "--name", "a", "--timeout", "2s"])
+        .fails(5, "1 copy was not checked");
     let lines: Vec<&str> = result.stdout.lines().collect();
-    assert!(lines[2].starts_with("storage-2") && lines[2].ends_with(" 0        0            1"), "{}", result.stdout);
-    assert!(result.stdout.contains("checked 2 copies of 1 chunk in 1 file (7 B)"), "{}", result.stdout);
+    assert!(
+        lines[2].starts_with("storage-2") && lines[2].ends_with(" 0        0            1"),
+        "{}",
+        result.stdout
+    );
+    assert!(
+        result.stdout.contains("checked 2 copies of 1 chunk in 1 file (7 B)"),
+        "{}",
+        result.stdout
+    );
 }

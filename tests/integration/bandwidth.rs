@@ -1,4 +1,5 @@
-//! Tests `--bwlimit`. The tests check only minimum durations, because a busy machine slows transfers down.
+//! Tests `--bwlimit`. The tests check only minimum durations, because a busy machine slows
+//! transfers down.
 
 use dfs_tests::cluster::{Cluster, CommandResult, bytes};
 use std::time::Duration;

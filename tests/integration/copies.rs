@@ -19,10 +19,12 @@ fn appended_bytes_stay_together_and_none_are_lost() {
         })
         .collect();
 
-    let append =
-        |path: &std::path::Path| cluster.command(&["append", "-q", "-n", "a84/log", "-f", path.to_str().unwrap()]);
+    let append = |path: &std::path::Path| {
+        cluster.command(&["append", "-q", "-n", "a84/log", "-f", path.to_str().unwrap()])
+    };
     for _ in 0..2 {
-        let children: Vec<_> = files.iter().map(|path| append(path).spawn().expect("the program starts")).collect();
+        let children: Vec<_> =
+            files.iter().map(|path| append(path).spawn().expect("the program starts")).collect();
         for child in children {
             CommandResult::wait(child).succeeds();
         }
@@ -30,13 +32,20 @@ fn appended_bytes_stay_together_and_none_are_lost() {
 
     let log = cluster.get("a84/log");
     let mut blocks: Vec<u8> = log.chunks(BLOCK).map(|block| block[0]).collect();
-    assert!(log.chunks(BLOCK).all(|block| block.len() == BLOCK && block.iter().all(|byte| *byte == block[0])));
+    assert!(
+        log.chunks(BLOCK)
+            .all(|block| block.len() == BLOCK && block.iter().all(|byte| *byte == block[0]))
+    );
     blocks.sort_unstable();
     assert_eq!(blocks, (0..8).flat_map(|number| [number; 2]).collect::<Vec<_>>());
 
     // Append from a pipe.
     let mut command = cluster.command(&["append", "-f", "-", "-n", "a84/log", "--json"]);
-    let mut source = std::process::Command::new("echo").arg("end").stdout(Stdio::piped()).spawn().expect("echo starts");
+    let mut source = std::process::Command::new("echo")
+        .arg("end")
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("echo starts");
     command.stdin(source.stdout.take().expect("a pipe"));
     let output = CommandResult::run(command).succeeds().stdout;
     source.wait().expect("echo ends");
@@ -58,7 +67,12 @@ fn copies_take_no_space_and_do_not_depend_on_the_original() {
 
     let chunks_per_node = || -> Vec<u64> {
         let nodes = cluster.json(&["nodes"]);
-        nodes["storage"].as_array().unwrap().iter().map(|node| node["chunks"].as_u64().expect("chunks")).collect()
+        nodes["storage"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|node| node["chunks"].as_u64().expect("chunks"))
+            .collect()
     };
     dfs_tests::cluster::wait_until("all copies are there", || chunks_per_node() == [4, 4, 4]);
 
@@ -67,7 +81,9 @@ fn copies_take_no_space_and_do_not_depend_on_the_original() {
     cluster.run(&["copy", "--from", "d/e/b", "--to", "copy/a", "--overwrite"]).succeeds();
     cluster.run(&["copy", "--from", "d/a", "--to", "single"]).succeeds();
     cluster.run(&["copy", "--from", "d", "--to", "d/inside"]).fails(4, "below d itself");
-    cluster.run(&["copy", "--from", "nothing", "--to", "x"]).fails(3, "no such file or directory: nothing");
+    cluster
+        .run(&["copy", "--from", "nothing", "--to", "x"])
+        .fails(3, "no such file or directory: nothing");
 
     cluster.run(&["delete", "-r", "d/", "--yes"]).succeeds();
     assert_eq!(cluster.names(""), ["copy/a", "copy/e/b", "copy/empty/", "single"]);
@@ -81,7 +97,9 @@ fn copies_take_no_space_and_do_not_depend_on_the_original() {
     let part = scratch.path().join("part");
     std::fs::write(&file, b"more").unwrap();
     cluster.run(&["append", "-f", file.to_str().unwrap(), "-n", "single"]).succeeds();
-    cluster.run(&["download", "-n", "single", "--range", "8999998-", "-o", part.to_str().unwrap()]).succeeds();
+    cluster
+        .run(&["download", "-n", "single", "--range", "8999998-", "-o", part.to_str().unwrap()])
+        .succeeds();
     assert_eq!(std::fs::read(&part).unwrap(), [&content[8_999_998..], b"more"].concat());
     cluster.run(&["download", "-n", "single", "--verify-only"]).succeeds();
     assert_eq!(cluster.json(&["stat", "-n", "single"])["extents"], 2);
@@ -98,14 +116,18 @@ fn deleted_and_replaced_files_can_be_restored() {
     let first_id = cluster.json(&["stat", "-n", "a86/d/b"])["id"].to_string();
     let newer = scratch.path().join("newer");
     std::fs::write(&newer, b"second").unwrap();
-    cluster.run(&["upload", "-f", newer.to_str().unwrap(), "-n", "a86/d/b", "--overwrite"]).succeeds();
+    cluster
+        .run(&["upload", "-f", newer.to_str().unwrap(), "-n", "a86/d/b", "--overwrite"])
+        .succeeds();
     cluster.run(&["delete", "-r", "a86/", "--yes"]).succeeds();
     assert!(cluster.names("a86/").is_empty());
 
     let listing = cluster.json(&["list", "--deleted", "--prefix", "a86/"]);
-    let describe =
-        |file: &serde_json::Value| [&file["name"], &file["reason"]].map(|text| text.as_str().unwrap()).join(" ");
-    let files = listing["deleted_files"].as_array().unwrap().iter().filter(|entry| entry["type"] == "file");
+    let describe = |file: &serde_json::Value| {
+        [&file["name"], &file["reason"]].map(|text| text.as_str().unwrap()).join(" ")
+    };
+    let files =
+        listing["deleted_files"].as_array().unwrap().iter().filter(|entry| entry["type"] == "file");
     let descriptions: Vec<_> = files.map(describe).collect();
     assert_eq!(descriptions, ["a86/a deleted", "a86/d/b deleted", "a86/d/b replaced"]);
 
@@ -120,7 +142,11 @@ fn deleted_and_replaced_files_can_be_restored() {
     cluster.run(&["undelete", "--id", &first_id]).fails(4, "a86/d/b already exists");
     cluster.run(&["undelete", "--id", &first_id, "--to", "a86/old"]).succeeds();
     assert_eq!(cluster.get("a86/old"), b"first");
-    assert_eq!(cluster.json(&["stat", "-n", "a86/old"])["id"].to_string(), first_id, "it keeps its inode");
+    assert_eq!(
+        cluster.json(&["stat", "-n", "a86/old"])["id"].to_string(),
+        first_id,
+        "it keeps its inode"
+    );
     cluster.run(&["undelete", "--id", &first_id, "--to", "a86/d/b", "--overwrite"]).succeeds();
     assert_eq!(cluster.get("a86/d/b"), b"first");
     cluster.run(&["undelete", "-n", "a86/d/b", "--overwrite"]).succeeds();
@@ -144,13 +170,20 @@ fn purged_files_cannot_be_restored() {
 
     let trash = || -> Vec<String> {
         let listing = cluster.json(&["list", "--deleted"]);
-        let files = listing["deleted_files"].as_array().unwrap().iter().filter(|entry| entry["type"] == "file");
+        let files = listing["deleted_files"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|entry| entry["type"] == "file");
         files.map(|file| file["name"].as_str().unwrap().to_owned()).collect()
     };
 
     cluster.run(&["purge", "--all"]).fails(2, "cannot ask for confirmation");
     cluster.run(&["purge", "kept", "--yes"]).fails(3, "no deleted file named kept");
-    assert_eq!(cluster.json(&["purge", "a", "--yes"]), serde_json::json!({ "files": 1, "file_bytes": 7 }));
+    assert_eq!(
+        cluster.json(&["purge", "a", "--yes"]),
+        serde_json::json!({ "files": 1, "file_bytes": 7 })
+    );
     cluster.run(&["undelete", "-n", "a"]).fails(3, "no such file");
     assert_eq!(cluster.json(&["purge", "-r", "d", "--yes"])["files"], 2);
     assert_eq!(trash(), ["ab", "dx"]);

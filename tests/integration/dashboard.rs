@@ -17,7 +17,10 @@ fn only_the_browser_that_has_used_the_link_is_served() {
     let (address, entry_path) = dashboard.link_parts();
     let port = address.strip_prefix("127.0.0.1:").unwrap().to_owned();
     let entry_path = entry_path.to_owned();
-    assert!(TcpStream::connect(format!("127.0.0.2:{port}")).is_err(), "it listens on one address only");
+    assert!(
+        TcpStream::connect(format!("127.0.0.2:{port}")).is_err(),
+        "it listens on one address only"
+    );
     cluster.run(&["dashboard", "--port", &port]).fails(1, "--port");
 
     // None of these requests consumes the link's token.
@@ -28,7 +31,11 @@ fn only_the_browser_that_has_used_the_link_is_served() {
         ("GET", "/?token=", "Host: localhost", "403"),
         ("GET", "/", "Host: localhost", "403"),
     ] {
-        assert_eq!(status(&dashboard.request(method, path, headers)), expected, "{method} {path} {headers}");
+        assert_eq!(
+            status(&dashboard.request(method, path, headers)),
+            expected,
+            "{method} {path} {headers}"
+        );
     }
 
     let session = dashboard.enter();
@@ -49,7 +56,10 @@ fn only_the_browser_that_has_used_the_link_is_served() {
     ] {
         let response = dashboard.request(method, path, headers);
         assert_eq!(status(&response), expected, "{method} {path} {headers}");
-        assert!(response.contains("content-security-policy: default-src 'none'; script-src 'self';"), "{response}");
+        assert!(
+            response.contains("content-security-policy: default-src 'none'; script-src 'self';"),
+            "{response}"
+        );
         assert!(expected == "200" || !response.contains("Healthy"), "{response}");
     }
 
@@ -81,7 +91,10 @@ fn the_pages_follow_a_cluster_into_trouble() {
         latency.split('"').next().is_some_and(|label| label.contains("at most"))
     });
 
-    wait_for("nodes", &["leader 0 entries", "storage-2 alive", "until 20", env!("CARGO_PKG_VERSION")]);
+    wait_for(
+        "nodes",
+        &["leader 0 entries", "storage-2 alive", "until 20", env!("CARGO_PKG_VERSION")],
+    );
     wait_for("node?name=storage-2", &["ChunkStoreActor running 0 restarts"]);
     wait_for("node?name=storage-9", &["This node is not known"]);
     wait_for("files", &["a b 1 entry", "big 5 MiB"]);
@@ -89,30 +102,63 @@ fn the_pages_follow_a_cluster_into_trouble() {
 
     // Pages escape file names, and never show a file's content.
     let odd_file = "file?name=a%20b/%3Cscript%3E";
-    for page in [wait_for("files?name=a%20b", &["&lt;script&gt; 19 B"]), wait_for(odd_file, &["Live copies 3 of 3"])] {
-        assert!(page.matches("<script").count() == 1 && !page.contains("secret contents"), "{page}");
+    for page in [
+        wait_for("files?name=a%20b", &["&lt;script&gt; 19 B"]),
+        wait_for(odd_file, &["Live copies 3 of 3"]),
+    ] {
+        assert!(
+            page.matches("<script").count() == 1 && !page.contains("secret contents"),
+            "{page}"
+        );
     }
 
     // The trash page shows a working `undelete` command next to the file.
     cluster.run(&["copy", "--from", "big", "--to", "gone"]).succeeds();
     cluster.run(&["delete", "--name", "gone"]).succeeds();
     let trash = wait_for("trash", &["gone 5 MiB deleted"]);
-    let command = trash.split("<code>dfs-cli undelete ").nth(1).and_then(|rest| rest.split('<').next()).unwrap();
+    let command = trash
+        .split("<code>dfs-cli undelete ")
+        .nth(1)
+        .and_then(|rest| rest.split('<').next())
+        .unwrap();
     cluster.run(&["undelete"].into_iter().chain(command.split(' ')).collect::<Vec<_>>()).succeeds();
     cluster.run(&["delete", "--name", "gone"]).succeeds();
 
     cluster.launcher(&["kill", "storage-2"]).succeeds();
-    wait_for("", &["Degraded The cluster", "storage-2 is dead", "2 copies 3", "no other node can take a copy"]);
+    wait_for(
+        "",
+        &[
+            "Degraded The cluster",
+            "storage-2 is dead",
+            "2 copies 3",
+            "no other node can take a copy",
+        ],
+    );
     wait_for("at-risk", &["&lt;script&gt; 2 of 3"]);
-    wait_for("file?name=big", &["Live copies 2 of 3", "storage-2 dead", "Start or add a storage node"]);
-    wait_for("node?name=storage-2", &["The node does not respond", "nodes remove storage-2", "storage-2 is dead:"]);
+    wait_for(
+        "file?name=big",
+        &["Live copies 2 of 3", "storage-2 dead", "Start or add a storage node"],
+    );
+    wait_for(
+        "node?name=storage-2",
+        &["The node does not respond", "nodes remove storage-2", "storage-2 is dead:"],
+    );
     wait_for("events", &["storage-2 is dead:"]);
 
     // Without a quorum, the pages show the last known figures.
     for node in ["metadata-1", "metadata-2"] {
         cluster.launcher(&["kill", node]).succeeds();
     }
-    wait_for("", &["Unavailable", "metadata-1 no response", "metadata-3 up for", "Grey figures are", "Files 2"]);
+    wait_for(
+        "",
+        &[
+            "Unavailable",
+            "metadata-1 no response",
+            "metadata-3 up for",
+            "Grey figures are",
+            "Files 2",
+        ],
+    );
     wait_for("files", &["Grey figures are", "big 5 MiB"]);
 
     cluster.launcher(&["up", "-d"]).succeeds();

@@ -1,4 +1,5 @@
-//! Checks the rules for dependencies: which crates may use each other, and that there is only one TLS library.
+//! Checks the rules for dependencies: which crates may use each other, and that there is only one
+//! TLS library.
 
 mod client_layers;
 
@@ -19,12 +20,23 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dfs-gateway", &["dfs-core", "dfs-transport", "dfs-client"]),
     (
         "dfs-nodes",
-        &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-engine", "dfs-actors", "dfs-client", "dfs-gateway"],
+        &[
+            "dfs-core",
+            "dfs-transport",
+            "dfs-supervision",
+            "dfs-engine",
+            "dfs-actors",
+            "dfs-client",
+            "dfs-gateway",
+        ],
     ),
     ("dfs-dashboard", &["dfs-core", "dfs-transport", "dfs-client"]),
     ("dfs-csi", &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-client", "dfs-mount"]),
     ("dfs-machine", &["dfs-core", "dfs-transport", "dfs-supervision", "dfs-client", "dfs-nodes"]),
-    ("dfs-lab", &["dfs-core", "dfs-transport", "dfs-client", "dfs-nodes", "dfs-machine", "dfs-transfer"]),
+    (
+        "dfs-lab",
+        &["dfs-core", "dfs-transport", "dfs-client", "dfs-nodes", "dfs-machine", "dfs-transfer"],
+    ),
     ("dfs-transfer", &["dfs-core", "dfs-transport", "dfs-client", "dfs-mount"]),
     (
         "dfs-cli",
@@ -96,7 +108,8 @@ const OWNERS: &[(&str, &[&str])] = &[
 ];
 
 /// Libraries that `dfs-core` must not use, because it must not do I/O or use random numbers.
-const FORBIDDEN_IN_CORE: &[&str] = &["tokio", "quinn", "futures-util", "getrandom", "rand", "rustix"];
+const FORBIDDEN_IN_CORE: &[&str] =
+    &["tokio", "quinn", "futures-util", "getrandom", "rand", "rustix"];
 
 /// Runs Cargo on this workspace, and returns its output.
 fn cargo(arguments: &str) -> String {
@@ -114,7 +127,8 @@ fn cargo(arguments: &str) -> String {
 
 /// Returns the output of `cargo metadata`.
 fn metadata() -> Value {
-    serde_json::from_str(&cargo("metadata --format-version 1 --no-deps")).expect("cargo metadata is JSON")
+    serde_json::from_str(&cargo("metadata --format-version 1 --no-deps"))
+        .expect("cargo metadata is JSON")
 }
 
 /// Returns the dependencies of each crate in this project, except those that only its tests use.
@@ -124,13 +138,15 @@ fn dependencies(metadata: &Value) -> BTreeMap<String, BTreeSet<String>> {
 
     let mut dependencies_by_crate = BTreeMap::new();
     for package in workspace_packages {
-        // A normal dependency has no kind. `dfs-tests` has only tests, so all its dependencies count.
+        // A normal dependency has no kind. `dfs-tests` has only tests, so all its dependencies
+        // count.
         let dependencies = package["dependencies"].as_array().expect("dependencies");
         let names = dependencies
             .iter()
             .filter(|dependency| dependency["kind"].is_null() || package["name"] == "dfs-tests")
             .map(|dependency| dependency["name"].as_str().expect("a name").to_owned());
-        dependencies_by_crate.insert(package["name"].as_str().expect("a name").to_owned(), names.collect());
+        dependencies_by_crate
+            .insert(package["name"].as_str().expect("a name").to_owned(), names.collect());
     }
 
     dependencies_by_crate
@@ -145,7 +161,8 @@ fn crates_use_only_the_crates_they_may() {
     assert_eq!(names, listed_names, "every crate of the workspace is listed");
 
     for (name, allowed) in ALLOWED {
-        let own_crates = dependencies[*name].iter().filter(|dependency| dependency.starts_with("dfs-"));
+        let own_crates =
+            dependencies[*name].iter().filter(|dependency| dependency.starts_with("dfs-"));
         for dependency in own_crates {
             assert!(allowed.contains(&dependency.as_str()), "{name} must not use {dependency}");
         }
@@ -153,8 +170,10 @@ fn crates_use_only_the_crates_they_may() {
 
     for (library, owners) in OWNERS {
         let crates_with_code = dependencies.iter().filter(|(name, _)| *name != "dfs-features");
-        let users: Vec<&String> =
-            crates_with_code.filter(|(_, uses)| uses.contains(*library)).map(|(name, _)| name).collect();
+        let users: Vec<&String> = crates_with_code
+            .filter(|(_, uses)| uses.contains(*library))
+            .map(|(name, _)| name)
+            .collect();
         assert_eq!(users, *owners, "only {owners:?} may use {library}");
     }
 
@@ -163,7 +182,8 @@ fn crates_use_only_the_crates_they_may() {
     }
 }
 
-/// Returns one line for each library that these arguments of `cargo tree` select, with its features.
+/// Returns one line for each library that these arguments of `cargo tree` select, with its
+/// features.
 fn libraries(selection: &str) -> BTreeSet<String> {
     let tree = cargo(&format!("tree --color never --prefix none --format {{p}}:{{f}} {selection}"));
     tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
@@ -173,16 +193,25 @@ fn libraries(selection: &str) -> BTreeSet<String> {
 fn all_commands_share_one_build() {
     let workspace = libraries("--workspace");
 
-    let mut selections = Vec::from(["dfs-cli", "dfs-sim"].map(|program| format!("-p {program} --edges no-dev")));
+    let mut selections =
+        Vec::from(["dfs-cli", "dfs-sim"].map(|program| format!("-p {program} --edges no-dev")));
     for package in metadata()["packages"].as_array().expect("packages") {
-        if package["targets"].as_array().expect("targets").iter().any(|target| target["test"] == true) {
+        if package["targets"]
+            .as_array()
+            .expect("targets")
+            .iter()
+            .any(|target| target["test"] == true)
+        {
             selections.push(format!("-p {}", package["name"].as_str().expect("a name")));
         }
     }
 
     for selection in selections {
         let rebuilds = &libraries(&selection) - &workspace;
-        assert!(rebuilds.is_empty(), "`{selection}` lacks features; see features/src/lib.rs: {rebuilds:#?}");
+        assert!(
+            rebuilds.is_empty(),
+            "`{selection}` lacks features; see features/src/lib.rs: {rebuilds:#?}"
+        );
     }
 }
 
@@ -193,7 +222,15 @@ fn there_is_one_tls_provider() {
     let has = |name: &str| lock.lines().any(|line| line == format!("name = \"{name}\""));
 
     assert!(has("ring"), "ring is the provider");
-    for other in ["aws-lc-rs", "aws-lc-sys", "aws-lc-fips-sys", "openssl", "openssl-sys", "native-tls", "boring"] {
+    for other in [
+        "aws-lc-rs",
+        "aws-lc-sys",
+        "aws-lc-fips-sys",
+        "openssl",
+        "openssl-sys",
+        "native-tls",
+        "boring",
+    ] {
         assert!(!has(other), "{other} must not be a dependency");
     }
 }
@@ -207,8 +244,13 @@ fn assert_absent(path: &Path, text: &str) {
         return;
     }
 
-    let source = std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    assert!(path.ends_with("tests.rs") || !source.contains(text), "{} must not use {text}", path.display());
+    let source =
+        std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    assert!(
+        path.ends_with("tests.rs") || !source.contains(text),
+        "{} must not use {text}",
+        path.display()
+    );
 }
 
 #[test]
@@ -232,9 +274,16 @@ fn folders_do_not_use_the_folders_above_them() {
 fn the_libraries_of_the_command_line_do_not_print() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     for folder in ["csi/src", "dashboard/src", "lab/src", "machine/src", "transfer/src"] {
-        for text in
-            ["print!", "println!", "io::stdout", "io::stderr", " stdout()", " stderr()", "process::exit", "ExitCode"]
-        {
+        for text in [
+            "print!",
+            "println!",
+            "io::stdout",
+            "io::stderr",
+            " stdout()",
+            " stderr()",
+            "process::exit",
+            "ExitCode",
+        ] {
             assert_absent(&root.join(folder), text);
         }
     }
@@ -243,7 +292,8 @@ fn the_libraries_of_the_command_line_do_not_print() {
 /// The mount's logic must work without a kernel, because the simulator runs it.
 #[test]
 fn only_one_folder_of_the_mount_uses_fuser() {
-    let entries = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../mount/src")).expect("the sources");
+    let entries = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../mount/src"))
+        .expect("the sources");
     let paths = entries.map(|entry| entry.expect("an entry").path());
 
     for path in paths.filter(|path| !path.ends_with("kernel")) {

@@ -30,7 +30,8 @@ fn an_interrupted_download_resumes() {
     let out = scratch.path().join("copy");
     std::fs::write(&out, b"old").unwrap();
 
-    let result = interrupt(pause_download_at(&cluster, "big", &out, 10 * MIB as u64, &["--parallel=1"]));
+    let result =
+        interrupt(pause_download_at(&cluster, "big", &out, 10 * MIB as u64, &["--parallel=1"]));
     result.fails(130, "run the same command again to resume");
     assert_eq!(std::fs::read(&out).unwrap(), b"old");
     let part = partial_files(scratch.path()).pop().expect("the temporary file is kept");
@@ -55,13 +56,20 @@ fn an_interrupted_download_resumes() {
     assert!(std::fs::read(&out).unwrap() == content);
 
     // With `--no-resume`, the temporary file is not kept.
-    let result = interrupt(pause_download_at(&cluster, "big", &out, 10 * MIB as u64, &["--parallel=1", "--no-resume"]));
+    let result = interrupt(pause_download_at(
+        &cluster,
+        "big",
+        &out,
+        10 * MIB as u64,
+        &["--parallel=1", "--no-resume"],
+    ));
     result.fails(130, "interrupted");
     assert!(partial_files(scratch.path()).is_empty());
 
     // If the remote file was overwritten, the temporary file with the old data is not used.
     std::fs::write(&out, b"old").unwrap();
-    interrupt(pause_download_at(&cluster, "big", &out, 10 * MIB as u64, &["--parallel=1"])).fails(130, "are kept");
+    interrupt(pause_download_at(&cluster, "big", &out, 10 * MIB as u64, &["--parallel=1"]))
+        .fails(130, "are kept");
     cluster.run(&["delete", "-n", "big"]).succeeds();
     let new_content = bytes(9 * MIB, 14);
     cluster.put("big", &new_content);

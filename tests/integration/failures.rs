@@ -10,7 +10,8 @@ use dfs_tests::fault::{PausedNode, flip_bits};
 #[test]
 fn damaged_data_is_never_returned_and_another_replica_is_read() {
     let cluster = Cluster::start(1, 3);
-    // Use a separate file for the loss of all replicas, because reading a damaged replica starts its repair.
+    // Use a separate file for the loss of all replicas, because reading a damaged replica starts
+    // its repair.
     let lost_content = bytes(300_000, 280);
     let content = bytes(300_000, 28);
     cluster.put_replicated("lost", &lost_content);
@@ -23,7 +24,8 @@ fn damaged_data_is_never_returned_and_another_replica_is_read() {
         assert!(cluster.get("file") == content);
     }
 
-    // Pause the leader. Otherwise scrubbing could find the first damaged replica, and repair could replace it too early.
+    // Pause the leader. Otherwise scrubbing could find the first damaged replica, and repair could
+    // replace it too early.
     let paused_leader = PausedNode::new(&cluster, "metadata-1");
     for node in ["storage-1", "storage-2", "storage-3"] {
         assert_eq!(flip_bits(&cluster, node, &lost_content[150_000..150_032]), 1);

@@ -31,7 +31,18 @@ fn files_of_every_boundary_size_come_back_identical() {
     let chunk = 64 * KIB;
     let group = MIB;
 
-    for size in [0, 1, chunk - 1, chunk, chunk + 1, 2 * chunk, group - 1, group, group + 1, 2 * group + chunk + 7] {
+    for size in [
+        0,
+        1,
+        chunk - 1,
+        chunk,
+        chunk + 1,
+        2 * chunk,
+        group - 1,
+        group,
+        group + 1,
+        2 * group + chunk + 7,
+    ] {
         let name = format!("a02/{size}");
         let content = bytes(size, size as u64 + 7);
         let file = scratch.path().join("source");
@@ -79,7 +90,11 @@ fn a_listing_is_sorted_and_can_be_limited_to_a_prefix_and_a_number() {
     assert!(cluster.names("").len() >= names.len());
 
     let empty_page = cluster.run(&["list", "--limit", "0"]);
-    assert_eq!(empty_page.code, 2, "an empty page says nothing about the files: {}", empty_page.stdout);
+    assert_eq!(
+        empty_page.code, 2,
+        "an empty page says nothing about the files: {}",
+        empty_page.stdout
+    );
     let page = cluster.json(&["list", "--prefix", "a04/", "--limit", "2"]);
     assert_eq!(page["entries"].as_array().unwrap().len(), 2, "{page}");
     assert_eq!(page["more"], true, "{page}");
@@ -107,7 +122,8 @@ fn standard_input_can_be_uploaded_and_downloads_go_to_standard_output() {
         assert!(output.status.success() && output.stdout == content, "{size}: {:?}", output.stderr);
     }
 
-    // If the output device is full, the download fails, even if only the last buffered bytes cannot be written.
+    // If the output device is full, the download fails, even if only the last buffered bytes cannot
+    // be written.
     cluster.put("a05/line", b"no end of a line");
     let mut download = cluster.command(&["download", "-n", "a05/line", "-o", "-"]);
     let full_device = std::fs::File::options().write(true).open("/dev/full").unwrap();
@@ -115,7 +131,8 @@ fn standard_input_can_be_uploaded_and_downloads_go_to_standard_output() {
     CommandResult::wait(child).fails(8, "cannot write to standard output");
 
     // If the reader closes the pipe early, this is not an error.
-    let mut download = cluster.command(&["download", "-n", &format!("a05/{}", 9 * MIB + 13), "-o", "-"]);
+    let mut download =
+        cluster.command(&["download", "-n", &format!("a05/{}", 9 * MIB + 13), "-o", "-"]);
     let mut child = download.spawn().unwrap();
     drop(child.stdout.take());
     let result = CommandResult::wait(child).succeeds();
@@ -128,7 +145,8 @@ fn empty_standard_input_replaces_a_file_only_if_asked_to() {
     let cluster = Cluster::shared();
     cluster.put("a78/dump", b"a good dump");
     let upload = |options: &[&str]| {
-        let mut command = cluster.command(&[&["upload", "-f", "-", "-n", "a78/dump", "--overwrite"], options].concat());
+        let mut command = cluster
+            .command(&[&["upload", "-f", "-", "-n", "a78/dump", "--overwrite"], options].concat());
         CommandResult::wait(command.stdin(Stdio::null()).spawn().unwrap())
     };
 
@@ -143,7 +161,8 @@ fn empty_standard_input_replaces_a_file_only_if_asked_to() {
 #[test]
 fn a_file_that_states_a_wrong_size_is_stored_with_all_its_bytes() {
     let cluster = Cluster::shared();
-    // These files report sizes of 0, 0 and 4096 bytes. The second one returns nothing to a read at a non-zero offset.
+    // These files report sizes of 0, 0 and 4096 bytes. The second one returns nothing to a read at
+    // a non-zero offset.
     for path in ["/proc/version", "/proc/sys/kernel/pid_max", "/sys/devices/system/cpu/online"] {
         cluster.upload(Path::new(path), &format!("a78{path}")).succeeds();
         assert_eq!(cluster.get(&format!("a78{path}")), std::fs::read(path).unwrap(), "{path}");
@@ -164,7 +183,8 @@ fn a_download_writes_into_devices_and_pipes_and_never_replaces_them() {
     let mut output = std::fs::File::create(&redirected).unwrap();
     output.write_all(b"header ").unwrap();
 
-    let mut download = cluster.command(&["download", "-q", "-n", "a08/stream", "-o", link.to_str().unwrap()]);
+    let mut download =
+        cluster.command(&["download", "-q", "-n", "a08/stream", "-o", link.to_str().unwrap()]);
     CommandResult::wait(download.stdout(output).spawn().unwrap()).succeeds();
     assert_eq!(std::fs::read(&redirected).unwrap(), b"header content");
     assert!(link.symlink_metadata().unwrap().is_symlink());
@@ -186,10 +206,12 @@ fn uploading_to_an_existing_name_fails_and_changes_nothing() {
 
     cluster.upload(&file, "a06/name").fails(4, "a06/name");
     assert_eq!(cluster.get("a06/name"), b"first");
-    cluster.run(&["upload", "-f", file.to_str().unwrap(), "-n", "a06/name", "--checksum"]).fails(4, "a06/name");
+    cluster
+        .run(&["upload", "-f", file.to_str().unwrap(), "-n", "a06/name", "--checksum"])
+        .fails(4, "a06/name");
 
-    // If the existing file is identical, the error says so. This helps users whose first upload succeeded but whose
-    // reply was lost.
+    // If the existing file is identical, the error says so. This helps users whose first upload
+    // succeeded but whose reply was lost.
     let upload = |options: &[&str]| {
         let arguments = ["upload", "-f", file.to_str().unwrap(), "-n", "a06/again"];
         cluster.run(&[&arguments, options].concat())
@@ -212,7 +234,9 @@ fn unsafe_names_are_refused_by_every_command() {
     std::fs::write(&file, b"x").unwrap();
 
     let long_name = "x".repeat(300);
-    for name in ["", "/etc/passwd", "a//b", "a/", "./a", "a/../b", "..", &["d"; 513].join("/"), &long_name] {
+    for name in
+        ["", "/etc/passwd", "a//b", "a/", "./a", "a/../b", "..", &["d"; 513].join("/"), &long_name]
+    {
         for verb in ["upload", "download", "stat", "delete"] {
             let option = format!("--name={name}");
             let mut arguments = vec![verb, &option];
@@ -228,8 +252,10 @@ fn unsafe_names_are_refused_by_every_command() {
         }
     }
 
-    let local_names: Vec<_> =
-        std::fs::read_dir(scratch.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    let local_names: Vec<_> = std::fs::read_dir(scratch.path())
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name())
+        .collect();
     assert_eq!(local_names, ["source"], "no download wrote anything");
 }
 
@@ -256,7 +282,15 @@ fn a_failed_download_does_not_change_the_local_file() {
 fn missing_local_and_remote_files_have_their_own_exit_codes() {
     let cluster = Cluster::shared();
     let mut offline = executable();
-    offline.args(["upload", "-f", "/nonexistent/file", "-n", "x", "--cluster", "/nonexistent/cluster"]);
+    offline.args([
+        "upload",
+        "-f",
+        "/nonexistent/file",
+        "-n",
+        "x",
+        "--cluster",
+        "/nonexistent/cluster",
+    ]);
     CommandResult::run(offline).fails(8, "/nonexistent/file");
 
     cluster.run(&["stat", "-n", "a09/unknown"]).fails(3, "a09/unknown");
@@ -294,7 +328,9 @@ fn a_range_read_returns_exactly_its_bytes() {
     let size = content.len();
     let file = scratch.path().join("source");
     std::fs::write(&file, &content).unwrap();
-    cluster.run(&["upload", "-f", file.to_str().unwrap(), "-n", "a12", "--chunk-size", "128KiB"]).succeeds();
+    cluster
+        .run(&["upload", "-f", file.to_str().unwrap(), "-n", "a12", "--chunk-size", "128KiB"])
+        .succeeds();
 
     let out = scratch.path().join("part");
     let get = |range: &str| {
@@ -314,7 +350,10 @@ fn a_range_read_returns_exactly_its_bytes() {
         (size - 8, size + 1000),
     ] {
         get(&format!("{first}-{last}")).succeeds();
-        assert!(std::fs::read(&out).unwrap() == content[first..size.min(last + 1)], "{first}-{last}");
+        assert!(
+            std::fs::read(&out).unwrap() == content[first..size.min(last + 1)],
+            "{first}-{last}"
+        );
     }
 
     get(&format!("{}-", group + 3)).succeeds();

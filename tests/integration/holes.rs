@@ -56,14 +56,27 @@ fn a_tree_keeps_its_holes_and_is_compared_without_reading_them() {
 
     let from = source.to_str().unwrap();
     let to = copy.to_str().unwrap();
-    let upload = ["upload", "-r", from, "-n", "holes", "--chunk-size=1MiB", "--overwrite", "--checksum", "--json"];
+    let upload = [
+        "upload",
+        "-r",
+        from,
+        "-n",
+        "holes",
+        "--chunk-size=1MiB",
+        "--overwrite",
+        "--checksum",
+        "--json",
+    ];
     let download = ["download", "-r", "holes", "-o", to, "--json"];
-    let count_unchanged =
-        |arguments: &[&str]| cluster.run(arguments).succeeds().stdout.matches(r#":"unchanged""#).count();
+    let count_unchanged = |arguments: &[&str]| {
+        cluster.run(arguments).succeeds().stdout.matches(r#":"unchanged""#).count()
+    };
     assert_eq!([&upload[..], &download, &upload, &download].map(count_unchanged), [0, 0, 3, 3]);
 
     // A byte written into a hole counts as a change.
-    let change = |path: &Path| File::options().write(true).open(path).unwrap().write_all_at(b"x", SIZE / 4).unwrap();
+    let change = |path: &Path| {
+        File::options().write(true).open(path).unwrap().write_all_at(b"x", SIZE / 4).unwrap()
+    };
     change(&copy.join("image"));
     change(&source.join("none"));
     assert_eq!([&upload[..], &download].map(count_unchanged), [2, 1]);
@@ -81,12 +94,17 @@ fn a_download_resumes_after_a_hole() {
     let source = scratch.path().join("source");
     let copy = scratch.path().join("copy");
     create_sparse(&source, &[(MIB, MIB / 2), (8 * MIB, 2 * MIB)]);
-    cluster.run(&["upload", "-f", source.to_str().unwrap(), "-n", "resumed-hole", "--chunk-size=1MiB"]).succeeds();
+    cluster
+        .run(&["upload", "-f", source.to_str().unwrap(), "-n", "resumed-hole", "--chunk-size=1MiB"])
+        .succeeds();
 
     // Limit the file size, so that the first download fails in the second chunk.
     let mut shell = dfs_tests::cluster::build("bash");
     let script = r#"trap '' XFSZ; ulimit -f 9000; exec "$0" download -n resumed-hole -o "$1""#;
-    shell.args(["-c", script, dfs_tests::cluster::this_build()]).arg(&copy).env("DFS_CLUSTER", cluster.path());
+    shell
+        .args(["-c", script, dfs_tests::cluster::this_build()])
+        .arg(&copy)
+        .env("DFS_CLUSTER", cluster.path());
     assert!(!shell.output().unwrap().status.success());
 
     let report = cluster.json(&["download", "-n", "resumed-hole", "-o", copy.to_str().unwrap()]);

@@ -1,6 +1,7 @@
 //! Tests the main job of every feature, with real processes, disks and sockets.
 //!
-//! `cargo test --workspace` runs these tests. The target `extended` covers more faults, edge cases and limits.
+//! `cargo test --workspace` runs these tests. The target `extended` covers more faults, edge cases
+//! and limits.
 //!
 //! `docs/GUARANTEES.md` lists the guarantees. Doc comments cite them by number, such as A15.
 

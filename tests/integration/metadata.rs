@@ -13,14 +13,26 @@ fn a_client_finds_the_leader_from_a_dead_address_and_a_follower() {
 
     let leader = cluster.leader();
     let nodes = cluster.json(&["nodes"]);
-    let follower = nodes["metadata"].as_array().unwrap().iter().find(|node| node["name"] != leader.as_str()).unwrap();
+    let follower = nodes["metadata"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|node| node["name"] != leader.as_str())
+        .unwrap();
 
     let settings = std::fs::read_to_string(cluster.path().join("client.toml")).unwrap();
-    let other_settings: String =
-        settings.lines().filter(|line| !line.starts_with("addresses")).collect::<Vec<_>>().join("\n");
+    let other_settings: String = settings
+        .lines()
+        .filter(|line| !line.starts_with("addresses"))
+        .collect::<Vec<_>>()
+        .join("\n");
     let file = cluster.path().join(format!("a29-{}.toml", std::process::id()));
     let address = follower["address"].as_str().unwrap().replace("127.0.0.1", "localhost");
-    std::fs::write(&file, format!("addresses = [\"127.0.0.1:9\", \"{address}\"]\n{other_settings}\n")).unwrap();
+    std::fs::write(
+        &file,
+        format!("addresses = [\"127.0.0.1:9\", \"{address}\"]\n{other_settings}\n"),
+    )
+    .unwrap();
 
     for _ in 0..3 {
         cluster.run(&["stat", "-n", "a29/file", "--cluster", file.to_str().unwrap()]).succeeds();

@@ -15,7 +15,8 @@ fn every_node_serves_metrics_and_refuses_invalid_requests() {
     }
 
     let page = metrics(&storage);
-    let writes_metric = "dfs_requests_total{service=\"chunks\",method=\"write_chunk\",outcome=\"done\"}";
+    let writes_metric =
+        "dfs_requests_total{service=\"chunks\",method=\"write_chunk\",outcome=\"done\"}";
     assert_eq!(value(&page, writes_metric), 1.0);
     assert!(value(&page, "dfs_disk_bytes_total{operation=\"write\"}") >= 100_000.0);
     assert!(value(&page, "dfs_network_bytes_total{direction=\"received\"}") >= 100_000.0);

@@ -12,14 +12,17 @@ fn one_command_starts_a_cluster_and_one_removes_it() {
     let status: serde_json::Value = serde_json::from_str(&status.stdout).unwrap();
     let nodes = status["nodes"].as_array().expect("nodes");
     assert_eq!(nodes.len(), 3, "{status}");
-    let pids: Vec<u64> = nodes.iter().map(|node| node["pid"].as_u64().expect("a running process")).collect();
+    let pids: Vec<u64> =
+        nodes.iter().map(|node| node["pid"].as_u64().expect("a running process")).collect();
 
     // Starting a cluster that is already running changes nothing.
     cluster.launcher(&["up", "-d"]).succeeds();
     cluster.put("file", b"content");
 
     cluster.launcher(&["down"]).succeeds();
-    wait_until("all processes have ended", || pids.iter().all(|pid| !Path::new(&format!("/proc/{pid}/exe")).exists()));
+    wait_until("all processes have ended", || {
+        pids.iter().all(|pid| !Path::new(&format!("/proc/{pid}/exe")).exists())
+    });
 
     // The files still exist after a restart.
     cluster.launcher(&["up", "-d"]).succeeds();
@@ -41,10 +44,12 @@ fn a_wrong_setting_is_reported_with_its_name() {
         CommandResult::run(command)
     };
 
-    let valid_settings = "node = 1\nlisten = \"127.0.0.1:0\"\nmetadata = [\"127.0.0.1:7001\"]\ndata = \"d\"\nca = \"ca.pem\"\n\
-                 certificate = \"c.pem\"\nkey = \"c.key\"\n";
+    let valid_settings = "node = 1\nlisten = \"127.0.0.1:0\"\nmetadata = \
+                          [\"127.0.0.1:7001\"]\ndata = \"d\"\nca = \"ca.pem\"\ncertificate = \
+                          \"c.pem\"\nkey = \"c.key\"\n";
     start(&format!("{valid_settings}reserve = 7\n"), &[]).fails(2, "reserve");
-    start(&format!("{valid_settings}reserve_bytes = \"7 parsecs\"\n"), &[]).fails(2, "reserve_bytes");
+    start(&format!("{valid_settings}reserve_bytes = \"7 parsecs\"\n"), &[])
+        .fails(2, "reserve_bytes");
     start(&valid_settings.replace("127.0.0.1:0", "0.0.0.0:0"), &[]).fails(2, "advertise");
     start("", &[]).fails(2, "node");
     start(valid_settings, &["--max-udp-payload-bytes", "64"]).fails(2, "max-udp-payload-bytes");
@@ -63,14 +68,20 @@ fn cluster_settings_can_change_at_run_time_and_contradictions_are_refused() {
     let value = |key: &str| {
         let report = cluster.json(&["settings", "show"]);
         let settings = report["settings"].as_array().expect("settings").clone();
-        settings.iter().find(|setting| setting["key"] == key).unwrap_or_else(|| panic!("no {key}"))["value"].clone()
+        settings.iter().find(|setting| setting["key"] == key).unwrap_or_else(|| panic!("no {key}"))
+            ["value"]
+            .clone()
     };
     assert_eq!(value("dead_after_ms"), 30_000);
 
     let set = |changes: &[&str]| cluster.run(&[&["settings", "set"], changes].concat());
-    let result =
-        set(&["suspect_after_ms=1s"]).fails(2, "suspect_after_ms = 1 s is too short for heartbeat_interval_ms = 3 s");
-    assert!(result.stderr.contains("hint: set suspect_after_ms to 6 s or more"), "{}", result.stderr);
+    let result = set(&["suspect_after_ms=1s"])
+        .fails(2, "suspect_after_ms = 1 s is too short for heartbeat_interval_ms = 3 s");
+    assert!(
+        result.stderr.contains("hint: set suspect_after_ms to 6 s or more"),
+        "{}",
+        result.stderr
+    );
     set(&["replication=2"]).fails(6, "2 copies need 2 storage nodes; the cluster has 1");
 
     set(&["heartbeat_interval_ms=200ms", "suspect_after_ms=600ms", "dead_after_ms=1s"]).succeeds();
@@ -80,8 +91,11 @@ fn cluster_settings_can_change_at_run_time_and_contradictions_are_refused() {
     let storage = || cluster.json(&["nodes"])["storage"][0].clone();
     let mut recent_contacts = 0;
     wait_until("the node sends several heartbeats a second", || {
-        recent_contacts =
-            if storage()["last_contact_ms"].as_u64().is_some_and(|ms| ms < 500) { recent_contacts + 1 } else { 0 };
+        recent_contacts = if storage()["last_contact_ms"].as_u64().is_some_and(|ms| ms < 500) {
+            recent_contacts + 1
+        } else {
+            0
+        };
         recent_contacts == 10
     });
 
@@ -98,12 +112,22 @@ fn cluster_settings_can_change_at_run_time_and_contradictions_are_refused() {
 fn a_benchmark_leaves_no_files() {
     let cluster = Cluster::start(1, 1);
     let size = ["--size", "1MiB", "--total", "4MiB", "--parallel", "2"];
-    let report = cluster.json(&[&["bench", "--rounds", "2", "--duration", "200ms", "--floor"], &size[..]].concat());
+    let report = cluster
+        .json(&[&["bench", "--rounds", "2", "--duration", "200ms", "--floor"], &size[..]].concat());
 
     let work = report["work"].as_array().expect("work");
     let names: Vec<&str> = work.iter().map(|line| line["work"].as_str().expect("a name")).collect();
-    let expected =
-        ["upload", "download", "first byte", "small write", "small read", "create", "stat", "list", "delete"];
+    let expected = [
+        "upload",
+        "download",
+        "first byte",
+        "small write",
+        "small read",
+        "create",
+        "stat",
+        "list",
+        "delete",
+    ];
     assert_eq!(names, expected);
 
     for line in work {

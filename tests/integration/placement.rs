@@ -31,7 +31,11 @@ fn a_copy_moves_to_a_new_zone_and_the_cluster_says_why() {
     cluster.run(&["rebalance"]).fails(6, "rebalancing is off");
 
     cluster.run(&["settings", "set", "rebalance_mib_per_s=1"]).succeeds();
-    wait_for_output(&cluster, &["why", "a"], "to storage-4 and read back, because its copies shared");
+    wait_for_output(
+        &cluster,
+        &["why", "a"],
+        "to storage-4 and read back, because its copies shared",
+    );
     wait_until("another copy is gone", || copies(&cluster, "a")[0].holders.len() == 3);
     assert!(copies(&cluster, "a")[0].holders.contains(&4));
 }
@@ -59,7 +63,11 @@ fn files_inherit_the_copies_of_their_directory() {
     cluster.launcher(&["kill", "storage-3"]).succeeds();
     wait_for_output(&cluster, &["why", "other"], "start or add a storage node");
     wait_for_output(&cluster, &["why", "storage-3"], "start it");
-    wait_for_output(&cluster, &["events", "--node", "storage-3"], "storage-3 is dead: no heartbeat");
+    wait_for_output(
+        &cluster,
+        &["events", "--node", "storage-3"],
+        "storage-3 is dead: no heartbeat",
+    );
     wait_for_output(&cluster, &["top", "--count", "1"], "dead, no response");
     cluster.run(&["why", "99:0"]).fails(3, "no chunk 99:0");
 }

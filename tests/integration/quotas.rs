@@ -40,17 +40,28 @@ fn du_shows_the_sums_and_a_quota_refuses_what_would_exceed_it() {
 
     cluster.upload(&small, "limited/x/a").succeeds();
     cluster.put("limited/y/deep/b", &[1; 7]);
-    assert_eq!(column(&cluster, "du limited -d 1", "name"), json!(["limited/x/", "limited/y/", "limited/"]));
-    assert_eq!(column(&cluster, "du limited limited/y/deep/b", "stored_bytes"), json!([60 * KIB + 7, 7]));
+    assert_eq!(
+        column(&cluster, "du limited -d 1", "name"),
+        json!(["limited/x/", "limited/y/", "limited/"])
+    );
+    assert_eq!(
+        column(&cluster, "du limited limited/y/deep/b", "stored_bytes"),
+        json!([60 * KIB + 7, 7])
+    );
     run(&cluster, "du limited/none").fails(3, "no such file or directory");
 
     let result = run(&cluster, "quota limited/x --bytes 100KiB --files 2").succeeds();
-    assert!(result.stdout.contains("60 KiB of 100 KiB") && result.stdout.contains("1 of 2"), "{}", result.stdout);
+    assert!(
+        result.stdout.contains("60 KiB of 100 KiB") && result.stdout.contains("1 of 2"),
+        "{}",
+        result.stdout
+    );
     let refusal = "the quota of limited/x/ is exceeded: 60 KiB of 100 KiB used";
     cluster.upload(&small, "limited/x/b").fails(12, refusal);
     cluster.upload(&large, "limited/x/b").fails(12, refusal);
     run(&cluster, "copy dfs:limited/x/a dfs:limited/x/b").fails(12, refusal);
-    run(&cluster, "move limited/y limited/x/y").fails(12, "1 of 2 files and directories used, and 3 more needed");
+    run(&cluster, "move limited/y limited/x/y")
+        .fails(12, "1 of 2 files and directories used, and 3 more needed");
     run(&cluster, "quota limited/x/a --files 1").fails(6, "is a file");
     run(&cluster, "quota limited/none --files 1").fails(3, "no such");
 
@@ -59,8 +70,11 @@ fn du_shows_the_sums_and_a_quota_refuses_what_would_exceed_it() {
         let page = metrics(&cluster.address(&cluster.leader()));
         sample(&page, &format!("dfs_quota_used_bytes{{inode=\"{id}\"}}")) == Some(61_440.0)
     });
-    let has_event =
-        || run(&cluster, "events").stdout.contains("the quota of limited/x from none to 100 KiB and 2 files");
+    let has_event = || {
+        run(&cluster, "events")
+            .stdout
+            .contains("the quota of limited/x from none to 100 KiB and 2 files")
+    };
     wait_until("an event names the change", has_event);
     assert!(run(&cluster, "quota").succeeds().stdout.contains("limited/x/"));
 

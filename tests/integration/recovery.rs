@@ -5,7 +5,8 @@ use dfs_tests::recovery::{NODES, lose_disks, recover, text};
 
 /// Tests guarantee A72 (`docs/GUARANTEES.md`).
 ///
-/// All metadata disks are lost, and a storage node has a backup. Later, one of the old disks returns.
+/// All metadata disks are lost, and a storage node has a backup. Later, one of the old disks
+/// returns.
 #[test]
 fn a_backup_on_a_storage_node_brings_back_the_names() {
     let cluster = Cluster::start(3, 3);
@@ -13,19 +14,27 @@ fn a_backup_on_a_storage_node_brings_back_the_names() {
     let content = bytes(5_000_000, 72);
     cluster.put("directory/file", &content);
 
-    let upload_index = cluster.json(&["status"])["leader"]["applied_index"].as_u64().expect("an index");
+    let upload_index =
+        cluster.json(&["status"])["leader"]["applied_index"].as_u64().expect("an index");
     let backups = cluster.data("storage-2").join("backups");
     let newest_backup_index = || {
         // A backup's file name ends with its log index.
-        let names = std::fs::read_dir(&backups).into_iter().flatten().flatten().map(|entry| entry.file_name());
-        let indexes = names.filter_map(|name| name.to_str()?.strip_suffix(".backup")?.split_once('-')?.1.parse().ok());
+        let names = std::fs::read_dir(&backups)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.file_name());
+        let indexes = names.filter_map(|name| {
+            name.to_str()?.strip_suffix(".backup")?.split_once('-')?.1.parse().ok()
+        });
         indexes.max().unwrap_or(0_u64)
     };
     wait_until("a backup has the file", || newest_backup_index() >= upload_index);
 
     let old_disks = lose_disks(&cluster);
     recover(&cluster, &[]).fails(1, "there is no metadata in the data directory");
-    recover(&cluster, &["--from", text(&backups)]).fails(1, "metadata-2 and metadata-3 do not respond");
+    recover(&cluster, &["--from", text(&backups)])
+        .fails(1, "metadata-2 and metadata-3 do not respond");
     recover(&cluster, &["--lost", "metadata-2,metadata-3", "--from", text(&backups)]).succeeds();
     recover(&cluster, &["--from", text(old_disks.path())]).fails(8, "cannot read");
 
@@ -44,7 +53,10 @@ fn a_backup_on_a_storage_node_brings_back_the_names() {
     // One node returns with its disk from before the recovery. It must not take part again.
     cluster.launcher(&["kill", "metadata-2"]).succeeds();
     std::fs::remove_dir_all(cluster.data("metadata-2")).expect("its data");
-    std::fs::rename(old_disks.path().join("metadata-2"), cluster.data("metadata-2")).expect("its old data");
-    cluster.launcher(&["restart", "metadata-2"]).fails(1, "the cluster's metadata was recovered without this node");
+    std::fs::rename(old_disks.path().join("metadata-2"), cluster.data("metadata-2"))
+        .expect("its old data");
+    cluster
+        .launcher(&["restart", "metadata-2"])
+        .fails(1, "the cluster's metadata was recovered without this node");
     assert_eq!(cluster.get("after"), content);
 }

@@ -13,7 +13,8 @@ fn count_copies(cluster: &Cluster) -> u64 {
 
 /// Tests guarantee A39 (`docs/GUARANTEES.md`).
 ///
-/// One of five storage nodes is killed. Its chunks get three verified replicas on other nodes, and no more. The return of the killed node changes nothing.
+/// One of five storage nodes is killed. Its chunks get three verified replicas on other nodes, and
+/// no more. The return of the killed node changes nothing.
 #[test]
 fn the_chunks_of_a_dead_node_are_copied_to_other_nodes() {
     let cluster = start_cluster(1, 5);
@@ -23,9 +24,12 @@ fn the_chunks_of_a_dead_node_are_copied_to_other_nodes() {
         cluster.put(&name(i), content);
     }
 
-    let all_chunks =
-        |cluster: &Cluster| (0..contents.len()).flat_map(|i| copies(cluster, &name(i))).collect::<Vec<_>>();
-    wait_until("every chunk has three copies", || all_chunks(&cluster).iter().all(|chunk| chunk.holders.len() == 3));
+    let all_chunks = |cluster: &Cluster| {
+        (0..contents.len()).flat_map(|i| copies(cluster, &name(i))).collect::<Vec<_>>()
+    };
+    wait_until("every chunk has three copies", || {
+        all_chunks(&cluster).iter().all(|chunk| chunk.holders.len() == 3)
+    });
 
     let chunks_before = all_chunks(&cluster);
     let victim = *chunks_before[0].holders.first().expect("a holder");
@@ -38,16 +42,22 @@ fn the_chunks_of_a_dead_node_are_copied_to_other_nodes() {
             is_complete && (!lost_replica || chunk.verified == chunk.holders)
         })
     };
-    wait_within(REPAIRED_WITHIN, "every chunk is back to three verified copies", || is_repaired(&cluster));
-    wait_until("no unnecessary copy was made", || count_copies(&cluster) == 3 * chunks_before.len() as u64);
+    wait_within(REPAIRED_WITHIN, "every chunk is back to three verified copies", || {
+        is_repaired(&cluster)
+    });
+    wait_until("no unnecessary copy was made", || {
+        count_copies(&cluster) == 3 * chunks_before.len() as u64
+    });
 
     for (i, content) in contents.iter().enumerate() {
         assert!(cluster.get(&name(i)) == *content);
     }
 
-    let holders_after_repair: Vec<_> = all_chunks(&cluster).into_iter().map(|chunk| chunk.holders).collect();
+    let holders_after_repair: Vec<_> =
+        all_chunks(&cluster).into_iter().map(|chunk| chunk.holders).collect();
     cluster.launcher(&["restart", &format!("storage-{victim}")]).succeeds();
     wait_until("the dead node is alive again", || health(&cluster, victim) == "alive");
-    let holders_after_return: Vec<_> = all_chunks(&cluster).into_iter().map(|chunk| chunk.holders).collect();
+    let holders_after_return: Vec<_> =
+        all_chunks(&cluster).into_iter().map(|chunk| chunk.holders).collect();
     assert_eq!(holders_after_return, holders_after_repair);
 }

@@ -9,7 +9,8 @@ fn a_drained_node_is_removed_and_nothing_is_missing() {
     let cluster = start_cluster(1, 4);
     let content = bytes(9_000_000, 1);
     cluster.put_replicated("a", &content);
-    let holders: Vec<String> = copies(&cluster, "a")[0].holders.iter().map(|node| format!("storage-{node}")).collect();
+    let holders: Vec<String> =
+        copies(&cluster, "a")[0].holders.iter().map(|node| format!("storage-{node}")).collect();
     let node = holders[0].as_str();
     let other = holders[1].as_str();
 

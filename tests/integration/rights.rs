@@ -21,7 +21,11 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
     let cluster = Cluster::start(1, 2);
     let settings = cluster.settings_file("metadata-1");
     let audit_log = cluster.path().join("audit.jsonl");
-    fs::write(&settings, format!("audit_log = {audit_log:?}\n{}", fs::read_to_string(&settings).unwrap())).unwrap();
+    fs::write(
+        &settings,
+        format!("audit_log = {audit_log:?}\n{}", fs::read_to_string(&settings).unwrap()),
+    )
+    .unwrap();
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
 
     let admin = &cluster.path().join("client.toml");
@@ -60,9 +64,17 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
     }
 
     // Bob has no access to Alice's files, or to the administrator's commands.
-    assert_eq!(run(bob, "ls home").succeeds().stdout.split_whitespace().collect::<Vec<_>>(), ["bob/"]);
-    let refusal = run(bob, "cat home/alice/pay").fails(DENIED, "bob lacks the right `read` on home/alice/pay");
-    assert!(refusal.stderr.contains("dfs-cli grant DIRECTORY --user bob --allow read"), "{}", refusal.stderr);
+    assert_eq!(
+        run(bob, "ls home").succeeds().stdout.split_whitespace().collect::<Vec<_>>(),
+        ["bob/"]
+    );
+    let refusal = run(bob, "cat home/alice/pay")
+        .fails(DENIED, "bob lacks the right `read` on home/alice/pay");
+    assert!(
+        refusal.stderr.contains("dfs-cli grant DIRECTORY --user bob --allow read"),
+        "{}",
+        refusal.stderr
+    );
     for line in [
         "cat home/alice/none",
         "ls home/alice",
@@ -87,10 +99,11 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
     run(bob, "rm home/alice/team/pay").fails(DENIED, "`write` on home/alice/team");
 
     let grants = run(alice, "grants home/alice/team/pay").succeeds().stdout;
-    let expected =
-        "DIRECTORY GRANTED TO RIGHTS home/alice user alice list,read,write,manage home/alice/team group team list,read";
+    let expected = "DIRECTORY GRANTED TO RIGHTS home/alice user alice list,read,write,manage \
+                    home/alice/team group team list,read";
     assert_eq!(grants.split_whitespace().collect::<Vec<_>>().join(" "), expected);
-    let identity: Value = serde_json::from_str(&run(bob, "whoami --json").succeeds().stdout).unwrap();
+    let identity: Value =
+        serde_json::from_str(&run(bob, "whoami --json").succeeds().stdout).unwrap();
     assert_eq!(
         (&identity["groups"][0], &identity["grants"][0]["directory"]),
         (&"team".into(), &"home/alice/team".into())
@@ -102,15 +115,23 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
 
     // An observer sees the events, but not the paths of Alice's files.
     run(admin, "groups add observers bob").succeeds();
-    let events = |file| run(file, "events").succeeds().stdout.split_whitespace().collect::<Vec<_>>().join(" ");
-    wait_until("the events are written", || events(admin).contains("added bob to the group observers"));
+    let events = |file| {
+        run(file, "events").succeeds().stdout.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    wait_until("the events are written", || {
+        events(admin).contains("added bob to the group observers")
+    });
     for text in [
         "alice has changed the rights of group team on home/alice/team from none to list,read",
         "alice has set home/alice/log to 1 copy",
     ] {
         assert!(events(admin).contains(text), "{}", events(admin));
     }
-    assert!(!events(bob).contains("home/alice") && events(bob).contains("alice has set #"), "{}", events(bob));
+    assert!(
+        !events(bob).contains("home/alice") && events(bob).contains("alice has set #"),
+        "{}",
+        events(bob)
+    );
 
     run(admin, "users remove bbo --yes").fails(3, "--force");
     run(admin, "users remove bob --yes").succeeds();
@@ -118,10 +139,16 @@ fn users_share_what_they_choose_and_every_change_has_an_author() {
     run(admin, "users add bob").fails(6, "its name cannot be used again");
     assert_eq!(run(admin, "grants home/bob").succeeds().stdout, "");
 
-    let lines: Vec<Value> = fs::read_to_string(audit_log).unwrap().lines().map(|line| line.parse().unwrap()).collect();
+    let lines: Vec<Value> =
+        fs::read_to_string(audit_log).unwrap().lines().map(|line| line.parse().unwrap()).collect();
     let is_audited = |user: &str, outcome: &str, text: &str| {
-        lines.iter().any(|line| line["user"] == user && line["outcome"] == outcome && line.to_string().contains(text))
+        lines.iter().any(|line| {
+            line["user"] == user && line["outcome"] == outcome && line.to_string().contains(text)
+        })
     };
-    assert!(is_audited("alice", "done", "home/alice/copied") && is_audited("bob", "refused", "home/alice/pay"));
+    assert!(
+        is_audited("alice", "done", "home/alice/copied")
+            && is_audited("bob", "refused", "home/alice/pay")
+    );
     assert!(is_audited("bob", "refused", "list_users") && !is_audited("bob", "done", ""));
 }

@@ -22,7 +22,10 @@ fn certificates_of_another_authority_are_refused() {
         let file = scratch.path().join("client.toml");
         let certificate = foreign.join("client.pem");
         let key = foreign.join("client.key");
-        let text = format!("addresses = [\"{address}\"]\nca = {ca:?}\ncertificate = {certificate:?}\nkey = {key:?}\n");
+        let text = format!(
+            "addresses = [\"{address}\"]\nca = {ca:?}\ncertificate = {certificate:?}\nkey = \
+             {key:?}\n"
+        );
         std::fs::write(&file, text).unwrap();
         cluster.run(&["list", "--cluster", file.to_str().unwrap(), "--timeout", "3s"])
     };
@@ -31,7 +34,10 @@ fn certificates_of_another_authority_are_refused() {
     list_with_authority(&cluster.path().join("certs").join("ca.pem")).fails(8, "trust domain");
 
     let log = std::fs::read_to_string(cluster.path().join("nodes/metadata-1/log")).unwrap();
-    assert!(log.to_lowercase().contains("certificate"), "the log does not say why the node refused:\n{log}");
+    assert!(
+        log.to_lowercase().contains("certificate"),
+        "the log does not say why the node refused:\n{log}"
+    );
 }
 
 /// Adds the paths of all key files below a directory to `keys`.
@@ -68,7 +74,11 @@ fn private_keys_are_readable_only_by_their_owner_and_never_logged() {
     }
 
     let output = cluster.run(&["certs", "show", keys[0].to_str().unwrap()]);
-    assert!(secrets.iter().all(|secret| !output.stdout.contains(secret) && !output.stderr.contains(secret)));
+    assert!(
+        secrets
+            .iter()
+            .all(|secret| !output.stdout.contains(secret) && !output.stderr.contains(secret))
+    );
 }
 
 /// Tests guarantees A120 and A123 (`docs/GUARANTEES.md`).
@@ -78,11 +88,14 @@ fn an_admin_revokes_one_key_and_only_an_admin_gets_a_backup() {
     let scratch = cluster.scratch();
     let certs = cluster.path().join("certs");
     let text = |path: &Path| path.to_str().unwrap().to_owned();
-    cluster.run(&["certs", "issue", "--role", "client", "--name", "robbed", "--dir", &text(&certs)]).succeeds();
+    cluster
+        .run(&["certs", "issue", "--role", "client", "--name", "robbed", "--dir", &text(&certs)])
+        .succeeds();
 
     let settings = std::fs::read_to_string(cluster.path().join("client.toml")).unwrap();
-    let settings =
-        settings.replace("certs/client.", "certs/client-robbed.").replace("\"certs/", &format!("\"{}/", text(&certs)));
+    let settings = settings
+        .replace("certs/client.", "certs/client-robbed.")
+        .replace("\"certs/", &format!("\"{}/", text(&certs)));
     let file = text(&scratch.path().join("robbed.toml"));
     let run_as_victim = |cluster_id: &str, arguments: &[&str]| {
         std::fs::write(&file, format!("cluster = \"{cluster_id}\"\n{settings}")).unwrap();
@@ -94,20 +107,31 @@ fn an_admin_revokes_one_key_and_only_an_admin_gets_a_backup() {
     run_as_victim(&cluster_id, &["settings", "show"]).succeeds();
 
     let admin_certificate = text(&certs.join("client.pem"));
-    for arguments in
-        [["meta", "backup", &text(&scratch.path().join("backup"))], ["certs", "revoke", &admin_certificate]]
-    {
+    for arguments in [
+        ["meta", "backup", &text(&scratch.path().join("backup"))],
+        ["certs", "revoke", &admin_certificate],
+    ] {
         let refusal = run_as_victim(&cluster_id, &arguments);
-        assert!(refusal.code != 0 && refusal.stderr.contains("role does not allow"), "{}", refusal.stderr);
+        assert!(
+            refusal.code != 0 && refusal.stderr.contains("role does not allow"),
+            "{}",
+            refusal.stderr
+        );
     }
 
     cluster.run(&["certs", "revoke", &admin_certificate]).fails(6, "cannot lock yourself out");
-    cluster.run(&["certs", "revoke", &text(&certs.join("ca.pem"))]).fails(2, "the authority cannot be revoked");
+    cluster
+        .run(&["certs", "revoke", &text(&certs.join("ca.pem"))])
+        .fails(2, "the authority cannot be revoked");
     cluster.run(&["certs", "revoke", "robbed"]).fails(3, "neither a file nor the id of a key");
 
-    assert!(cluster.run(&["certs", "revoke", &file]).succeeds().stderr.contains("of client robbed"));
+    assert!(
+        cluster.run(&["certs", "revoke", &file]).succeeds().stderr.contains("of client robbed")
+    );
     let refusal = run_as_victim(&cluster_id, &["settings", "show"]);
     assert!(refusal.code != 0 && refusal.stderr.contains("was revoked"), "{}", refusal.stderr);
     assert!(cluster.run(&["certs", "revoked"]).succeeds().stdout.contains("of client robbed"));
-    wait_until("there is an event", || cluster.run(&["events"]).stdout.contains("local has revoked key"));
+    wait_until("there is an event", || {
+        cluster.run(&["events"]).stdout.contains("local has revoked key")
+    });
 }

@@ -16,7 +16,10 @@ fn a_new_cluster_is_healthy_as_soon_as_all_nodes_have_reported() {
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
 
     wait_for_check(&cluster, 0, "DFS OK - healthy\n");
-    assert!(cluster.json(&["status"])["repair"].is_null(), "the leader still waits before it declares nodes dead");
+    assert!(
+        cluster.json(&["status"])["repair"].is_null(),
+        "the leader still waits before it declares nodes dead"
+    );
 }
 
 #[test]
@@ -24,7 +27,12 @@ fn a_check_that_cannot_ask_is_unknown() {
     let mut command = executable();
     command.args(["status", "--check", "--cluster", "/no/such/cluster"]);
     let check = CommandResult::run(command);
-    assert!(check.code == 3 && check.stdout.starts_with("DFS UNKNOWN - "), "{}: {}", check.code, check.stdout);
+    assert!(
+        check.code == 3 && check.stdout.starts_with("DFS UNKNOWN - "),
+        "{}: {}",
+        check.code,
+        check.stdout
+    );
 }
 
 #[test]
@@ -32,18 +40,24 @@ fn heartbeats_carry_traffic_and_versions() {
     const SIZE: u64 = 3_000_000;
     let cluster = fast_cluster(1, 2);
     cluster.run(&["settings", "set", "replication=1"]).succeeds();
-    // Wait for the nodes to report, because the leader counts a node's traffic only after its first heartbeat.
+    // Wait for the nodes to report, because the leader counts a node's traffic only after its first
+    // heartbeat.
     wait_for_check(&cluster, 0, "DFS OK");
 
     cluster.put("file", &bytes(SIZE as usize, 35));
     cluster.get("file");
     let has_counted = |reads: u64, repairs: u64| {
         let traffic = traffic(&cluster);
-        traffic.writes.bytes >= SIZE && traffic.reads.bytes >= reads * SIZE && traffic.repairs.bytes >= repairs * SIZE
+        traffic.writes.bytes >= SIZE
+            && traffic.reads.bytes >= reads * SIZE
+            && traffic.repairs.bytes >= repairs * SIZE
     };
     wait_until("the write and the read are counted", || has_counted(1, 0));
     let Traffic { reads, writes, .. } = traffic(&cluster);
-    assert!(reads.count > 0 && reads.time_us > 0 && writes.count > 0 && writes.time_us > 0, "{reads:?} {writes:?}");
+    assert!(
+        reads.count > 0 && reads.time_us > 0 && writes.count > 0 && writes.time_us > 0,
+        "{reads:?} {writes:?}"
+    );
 
     for node in ["storage-1", "storage-2"] {
         cluster.launcher(&["restart", node]).succeeds();
@@ -59,7 +73,8 @@ fn heartbeats_carry_traffic_and_versions() {
     command.arg("--version");
     let output = CommandResult::run(command).succeeds().stdout;
     let build = output.trim().rsplit(' ').next().expect("a version");
-    let (version, commit) = build.split_once('+').map_or((build, None), |(version, commit)| (version, Some(commit)));
+    let (version, commit) =
+        build.split_once('+').map_or((build, None), |(version, commit)| (version, Some(commit)));
 
     wait_until("all nodes report this build", || {
         let nodes = cluster.json(&["nodes"]);

@@ -41,7 +41,8 @@ fn nothing_is_deleted_unasked() {
 
     // An unreadable directory in the source prevents deletions, unless it is excluded.
     create_unreadable(&user.path("source"));
-    user.run("sync -q --delete --exclude /d source dfs:sync-safe").fails(8, "3 paths were not deleted");
+    user.run("sync -q --delete --exclude /d source dfs:sync-safe")
+        .fails(8, "3 paths were not deleted");
     let changes = user.sync("--delete --exclude upper/ --exclude *.log source dfs:sync-safe");
     assert_eq!(changes, "copy d, delete d/, delete d/x, delete old");
     assert_eq!(cluster.get("sync-safe/logs/a.log"), b"logs/a.log");
@@ -69,7 +70,10 @@ fn copy_takes_local_paths_and_paths_in_the_cluster() {
     user.run("cp dfs:cp/one got").succeeds();
     user.run("cp dfs:cp/many/a dfs:cp/many/b new/").succeeds();
     user.run("cp -r dfs:cp/d new/").succeeds();
-    assert_eq!(["got", "new/a", "new/b", "new/d/c"].map(|path| user.read(path)), ["a", "a", "b", "d/c"]);
+    assert_eq!(
+        ["got", "new/a", "new/b", "new/d/c"].map(|path| user.read(path)),
+        ["a", "a", "b", "d/c"]
+    );
     assert_eq!(user.run("cp dfs:cp/one -").succeeds().stdout, "a");
 
     user.run("cp b dfs:cp/one").fails(4, "already exists");

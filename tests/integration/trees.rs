@@ -17,14 +17,16 @@ fn create_tree(root: &Path) {
     for number in 0..FILES {
         let directory = root.join(format!("d{}", number % 7));
         std::fs::create_dir_all(&directory).unwrap();
-        std::fs::write(directory.join(format!("f{number}")), bytes(number * 50, number as u64)).unwrap();
+        std::fs::write(directory.join(format!("f{number}")), bytes(number * 50, number as u64))
+            .unwrap();
     }
 
     std::fs::write(root.join("large"), bytes(300_000, 7)).unwrap();
 }
 
 fn upload(cluster: &Cluster, root: &Path, options: &[&str]) -> CommandResult {
-    let arguments = ["upload", "-r", root.to_str().unwrap(), "-n", "tree/of", "--chunk-size", "64KiB"];
+    let arguments =
+        ["upload", "-r", root.to_str().unwrap(), "-n", "tree/of", "--chunk-size", "64KiB"];
     cluster.run(&[&arguments, options].concat())
 }
 
@@ -38,11 +40,13 @@ fn json_lines(result: &CommandResult) -> Vec<serde_json::Value> {
 
 /// Returns how many files were transferred, were unchanged, and failed.
 fn counts(summary: &serde_json::Value) -> (u64, u64, u64) {
-    let count = |field: &str| summary[field].as_u64().unwrap_or_else(|| panic!("no {field}: {summary}"));
+    let count =
+        |field: &str| summary[field].as_u64().unwrap_or_else(|| panic!("no {field}: {summary}"));
     (count("done"), count("unchanged"), count("failed"))
 }
 
-/// `upload -r` uploads every file of a directory, reports those that fail, and skips unchanged ones.
+/// `upload -r` uploads every file of a directory, reports those that fail, and skips unchanged
+/// ones.
 #[test]
 fn a_directory_is_uploaded_and_failures_are_reported() {
     let cluster = Cluster::shared();
@@ -78,8 +82,16 @@ fn a_directory_is_uploaded_and_failures_are_reported() {
         result.stdout
     );
     let failure = lines.iter().find(|line| line["name"] == "tree/of/d2/f2").unwrap();
-    assert_eq!((&failure["outcome"], &failure["bytes"]), (&"failed".into(), &7.into()), "{failure}");
-    assert!(!result.stderr.contains("uploaded 1 file"), "--json prints no summary for people: {}", result.stderr);
+    assert_eq!(
+        (&failure["outcome"], &failure["bytes"]),
+        (&"failed".into(), &7.into()),
+        "{failure}"
+    );
+    assert!(
+        !result.stderr.contains("uploaded 1 file"),
+        "--json prints no summary for people: {}",
+        result.stderr
+    );
 
     // With `--overwrite`, only the changed file is uploaded.
     let result = upload(&cluster, &root, &["--overwrite", "--json"]);
@@ -99,21 +111,33 @@ fn unchanged_files_are_not_sent_again() {
     }
 
     let upload = |options: &[&str]| {
-        let arguments = ["upload", "-r", root.to_str().unwrap(), "-n", "tree/again", "--chunk-size", "64KiB", "--json"];
+        let arguments = [
+            "upload",
+            "-r",
+            root.to_str().unwrap(),
+            "-n",
+            "tree/again",
+            "--chunk-size",
+            "64KiB",
+            "--json",
+        ];
         cluster.run(&[&arguments, options].concat())
     };
-    let upload_counts = |options: &[&str]| counts(json_lines(&upload(options).succeeds()).last().unwrap());
+    let upload_counts =
+        |options: &[&str]| counts(json_lines(&upload(options).succeeds()).last().unwrap());
 
     assert_eq!(upload_counts(&[]), (3, 0, 0));
-    for flags in [&["--no-resume"][..], &["--checksum"], &["--overwrite"], &["--overwrite", "--no-resume"]] {
+    for flags in
+        [&["--no-resume"][..], &["--checksum"], &["--overwrite"], &["--overwrite", "--no-resume"]]
+    {
         assert_eq!(upload_counts(flags), (0, 3, 0), "{flags:?}");
     }
 
     // If the replication factor changes, all files are uploaded again.
     assert_eq!(upload_counts(&["--overwrite", "--replication", "2"]), (3, 0, 0));
 
-    // One file has new content but the same size and modification time. Only `--checksum` notices this change. Another
-    // file has only a new modification time, which `--checksum` ignores.
+    // One file has new content but the same size and modification time. Only `--checksum` notices
+    // this change. Another file has only a new modification time, which `--checksum` ignores.
     let large = root.join("2");
     let modified = large.metadata().unwrap().modified().unwrap();
     std::fs::write(&large, bytes(200_000, 9)).unwrap();
@@ -122,7 +146,12 @@ fn unchanged_files_are_not_sent_again() {
     small.set_modified(modified + std::time::Duration::from_secs(60)).unwrap();
 
     let result = upload(&["--checksum"]);
-    assert_eq!((result.code, counts(json_lines(&result).last().unwrap())), (4, (0, 2, 1)), "{}", result.stderr);
+    assert_eq!(
+        (result.code, counts(json_lines(&result).last().unwrap())),
+        (4, (0, 2, 1)),
+        "{}",
+        result.stderr
+    );
     assert_eq!(upload_counts(&["--checksum", "--overwrite"]), (1, 2, 0));
     assert!(cluster.get("tree/again/2") == bytes(200_000, 9));
 }
@@ -135,7 +164,8 @@ fn permissions_and_modification_times_are_restored() {
     let root = scratch.path().join("tree");
     std::fs::create_dir(&root).unwrap();
 
-    let since_1970 = |seconds, nanoseconds| SystemTime::UNIX_EPOCH + Duration::new(seconds, nanoseconds);
+    let since_1970 =
+        |seconds, nanoseconds| SystemTime::UNIX_EPOCH + Duration::new(seconds, nanoseconds);
     let files = [
         ("script", 0o755, since_1970(1_700_000_000, 123_456_789)),
         ("secret", 0o600, since_1970(1_700_000_001, 0)),
@@ -168,9 +198,13 @@ fn permissions_and_modification_times_are_restored() {
         for (name, mode, modified) in files {
             assert_eq!(attributes(&copy.join(name)), (mode & 0o777, modified), "{name}");
         }
-        // Change a file's time, so that the second download must correct it although the content is right.
+        // Change a file's time, so that the second download must correct it although the content is
+        // right.
         if run == 0 {
-            std::fs::File::open(copy.join("script")).unwrap().set_modified(since_1970(5, 0)).unwrap();
+            std::fs::File::open(copy.join("script"))
+                .unwrap()
+                .set_modified(since_1970(5, 0))
+                .unwrap();
         }
     }
 
@@ -226,28 +260,41 @@ fn a_tree_with_empty_directories_comes_back_the_same() {
     std::fs::create_dir_all(root.join("a/empty")).unwrap();
     std::fs::create_dir_all(root.join("pg_notify")).unwrap();
     std::fs::write(root.join("a/file"), "content").unwrap();
-    for (name, mode, seconds) in [("a/empty", 0o750, 1), ("pg_notify", 0o700, 2), ("a", 0o755, 3), ("", 0o711, 4)] {
+    for (name, mode, seconds) in
+        [("a/empty", 0o750, 1), ("pg_notify", 0o700, 2), ("a", 0o755, 3), ("", 0o711, 4)]
+    {
         let directory = std::fs::File::open(root.join(name)).unwrap();
         directory.set_permissions(Permissions::from_mode(mode)).unwrap();
-        directory.set_modified(SystemTime::UNIX_EPOCH + Duration::new(1_600_000_000 + seconds, 7)).unwrap();
+        directory
+            .set_modified(SystemTime::UNIX_EPOCH + Duration::new(1_600_000_000 + seconds, 7))
+            .unwrap();
     }
 
     cluster.run(&["upload", "-r", root.to_str().unwrap(), "-n", "backup/tree"]).succeeds();
-    assert_eq!(cluster.names(""), ["backup/tree/a/empty/", "backup/tree/a/file", "backup/tree/pg_notify/"]);
+    assert_eq!(
+        cluster.names(""),
+        ["backup/tree/a/empty/", "backup/tree/a/file", "backup/tree/pg_notify/"]
+    );
     for _ in 0..2 {
         cluster.run(&["download", "-r", "backup/tree", "-o", copy.to_str().unwrap()]).succeeds();
         // An existing directory that was named on the command line keeps its attributes.
         assert_eq!(attributes_below(&copy), attributes_below(&root));
     }
 
-    // A download restores a symbolic link only if it points inside the directory, unless it has `--all-links`.
+    // A download restores a symbolic link only if it points inside the directory, unless it has
+    // `--all-links`.
     std::os::unix::fs::symlink("a/file", root.join("inside")).unwrap();
     std::os::unix::fs::symlink("/etc/passwd", root.join("outside")).unwrap();
     let upload = ["upload", "-r", root.to_str().unwrap(), "-n", "backup/tree"];
     cluster.run(&upload).succeeds();
 
     let download = |options: &[&str]| {
-        cluster.run(&[&["download", "-r", "backup/tree", "-o", copy.to_str().unwrap()], options].concat()).succeeds()
+        cluster
+            .run(
+                &[&["download", "-r", "backup/tree", "-o", copy.to_str().unwrap()], options]
+                    .concat(),
+            )
+            .succeeds()
     };
     let stderr = download(&[]).stderr;
     assert!(stderr.contains("skipped 1 symbolic link to outside"), "{stderr}");
@@ -310,13 +357,18 @@ fn hard_links_and_special_files_come_back_the_same() {
     // Overwriting one name leaves the other links unchanged.
     let new = scratch.path().join("new");
     std::fs::write(&new, "new").unwrap();
-    cluster.run(&["upload", "-f", new.to_str().unwrap(), "-n", "tree/linked/a", "--overwrite"]).succeeds();
+    cluster
+        .run(&["upload", "-f", new.to_str().unwrap(), "-n", "tree/linked/a", "--overwrite"])
+        .succeeds();
     assert_eq!(stored_inodes()[1..], [(inode, 2); 2]);
-    assert_eq!(names.map(|name| cluster.get(&format!("tree/linked/{name}"))), [b"new", b"old", b"old"]);
+    assert_eq!(
+        names.map(|name| cluster.get(&format!("tree/linked/{name}"))),
+        [b"new", b"old", b"old"]
+    );
 }
 
-/// If the reader of the `--json` output closes the pipe, the transfer continues, and failures still change the exit
-/// code.
+/// If the reader of the `--json` output closes the pipe, the transfer continues, and failures still
+/// change the exit code.
 #[test]
 fn closed_output_does_not_stop_the_transfer_of_a_directory() {
     let cluster = Cluster::shared();
@@ -331,19 +383,23 @@ fn closed_output_does_not_stop_the_transfer_of_a_directory() {
         CommandResult::wait(child)
     };
 
-    let result = run_with_closed_output(&["upload", "-r", root.to_str().unwrap(), "-n", "tree/unheard"]).succeeds();
+    let result =
+        run_with_closed_output(&["upload", "-r", root.to_str().unwrap(), "-n", "tree/unheard"])
+            .succeeds();
     assert_eq!(result.stderr, "");
     assert_eq!(cluster.names("tree/unheard/").len(), FILES + 1);
 
     create_unreadable(&root);
-    let result = run_with_closed_output(&["upload", "-r", root.to_str().unwrap(), "-n", "tree/unheard"]);
+    let result =
+        run_with_closed_output(&["upload", "-r", root.to_str().unwrap(), "-n", "tree/unheard"]);
     assert_eq!(result.code, 8, "{}", result.stderr);
     assert!(result.stderr.contains("1 of 122 files were not uploaded"), "{}", result.stderr);
 
     // A directory is in the way of the file `large`.
     let target = scratch.path().join("into");
     std::fs::create_dir_all(target.join("large")).unwrap();
-    let result = run_with_closed_output(&["download", "-r", "tree/unheard", "-o", target.to_str().unwrap()]);
+    let result =
+        run_with_closed_output(&["download", "-r", "tree/unheard", "-o", target.to_str().unwrap()]);
     assert_eq!(result.code, 8, "{}", result.stderr);
     assert!(result.stderr.contains("1 of 121 files were not downloaded"), "{}", result.stderr);
     assert!((0..FILES).all(|number| target.join(format!("d{}/f{number}", number % 7)).is_file()));
@@ -362,20 +418,37 @@ fn an_interrupted_directory_upload_reports_its_progress_and_resumes() {
     std::fs::write(root.join("small"), b"small").unwrap();
     std::fs::write(root.join("large"), vec![1; 48 << 20]).unwrap();
 
-    let arguments = ["upload", "-r", root.to_str().unwrap(), "-n", "tree/cut", "--chunk-size", "64KiB", "--json"];
+    let arguments = [
+        "upload",
+        "-r",
+        root.to_str().unwrap(),
+        "-n",
+        "tree/cut",
+        "--chunk-size",
+        "64KiB",
+        "--json",
+    ];
     let mut command = cluster.command(&[&arguments[..], &["--parallel", "1"]].concat());
     let mut child = command.spawn().unwrap();
     let mut output = BufReader::new(child.stdout.take().unwrap());
     let mut first_line = String::new();
     output.read_line(&mut first_line).unwrap();
-    assert!(first_line.contains("tree/cut/small"), "the small file is finished first: {first_line}");
+    assert!(
+        first_line.contains("tree/cut/small"),
+        "the small file is finished first: {first_line}"
+    );
 
     signal(&child, Signal::INT);
     let mut rest = String::new();
     output.read_to_string(&mut rest).unwrap();
     CommandResult::wait(child).fails(130, "run the same command again to resume");
-    let summary: serde_json::Value = serde_json::from_str(&rest).unwrap_or_else(|error| panic!("{error}: {rest}"));
-    assert_eq!((counts(&summary), &summary["error"]), ((1, 0, 0), &"interrupted".into()), "{summary}");
+    let summary: serde_json::Value =
+        serde_json::from_str(&rest).unwrap_or_else(|error| panic!("{error}: {rest}"));
+    assert_eq!(
+        (counts(&summary), &summary["error"]),
+        ((1, 0, 0), &"interrupted".into()),
+        "{summary}"
+    );
 
     let lines = json_lines(&cluster.run(&arguments).succeeds());
     let large_file = lines.iter().find(|line| line["name"] == "tree/cut/large").unwrap();
@@ -384,7 +457,10 @@ fn an_interrupted_directory_upload_reports_its_progress_and_resumes() {
         (&"uploaded".into(), &(48 << 20).into()),
         "{large_file}"
     );
-    assert!(large_file["resumed_bytes"].as_u64().is_some_and(|bytes| bytes < 48 << 20), "{large_file}");
+    assert!(
+        large_file["resumed_bytes"].as_u64().is_some_and(|bytes| bytes < 48 << 20),
+        "{large_file}"
+    );
     assert_eq!(large_file["resumed_bytes"], lines.last().unwrap()["resumed_bytes"]);
     assert_eq!(counts(lines.last().unwrap()), (1, 1, 0));
 }

@@ -35,10 +35,15 @@ fn nodes_and_clients_run_with_the_example_settings() {
     }
 
     let mut issue = executable();
-    issue.args(["certs", "issue", "--role", "admin", "--name", "operator", "--dir"]).arg(cluster.path().join("certs"));
+    issue
+        .args(["certs", "issue", "--role", "admin", "--name", "operator", "--dir"])
+        .arg(cluster.path().join("certs"));
     CommandResult::run(issue).succeeds();
-    std::fs::write(cluster.path().join("client.toml"), adapt(include_str!("../../docs/examples/client.toml"), "certs"))
-        .unwrap();
+    std::fs::write(
+        cluster.path().join("client.toml"),
+        adapt(include_str!("../../docs/examples/client.toml"), "certs"),
+    )
+    .unwrap();
 
     cluster.put("a", b"content");
     assert_eq!(cluster.json(&["nodes"])["storage"][0]["zone"], "east");
@@ -74,21 +79,33 @@ fn an_upgrade_can_be_undone_until_it_is_finalized() {
     assert!(!backup.exists());
 
     restart(new, "metadata-1");
-    assert!(cluster.run(&["upgrade", "status"]).succeeds().stdout.contains("All nodes support level 3"));
+    assert!(
+        cluster.run(&["upgrade", "status"]).succeeds().stdout.contains("All nodes support level 3")
+    );
     finalize().succeeds();
     assert!(backup.exists() && cluster.data("metadata-1").join("raft/snapshot").exists());
     assert_eq!(cluster.json(&["upgrade", "status"])["level"], 3);
     assert_eq!(cluster.get("a"), b"content", "a client of the release before keeps working");
-    assert!(cluster.run(&["meta", "backup", backup.to_str().unwrap()]).succeeds().stderr.contains("was not checked"));
+    assert!(
+        cluster
+            .run(&["meta", "backup", backup.to_str().unwrap()])
+            .succeeds()
+            .stderr
+            .contains("was not checked")
+    );
 
     // The old build now refuses to start.
     for node in ["storage-1", "metadata-1"] {
         wait_until("the node has stored the level", || {
-            std::fs::read_to_string(cluster.data(node).join("FORMAT")).is_ok_and(|text| text.starts_with("level 3 "))
+            std::fs::read_to_string(cluster.data(node).join("FORMAT"))
+                .is_ok_and(|text| text.starts_with("level 3 "))
         });
         cluster.launcher(&["kill", node]).succeeds();
         let mut command = executable();
-        command.args(["node", node.trim_end_matches("-1"), "--config"]).arg(cluster.settings_file(node));
-        CommandResult::run(command).fails(1, "it has format level 3, and this build supports levels 1 to 2");
+        command
+            .args(["node", node.trim_end_matches("-1"), "--config"])
+            .arg(cluster.settings_file(node));
+        CommandResult::run(command)
+            .fails(1, "it has format level 3, and this build supports levels 1 to 2");
     }
 }

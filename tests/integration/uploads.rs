@@ -7,11 +7,17 @@ use rustix::process::Signal;
 /// Returns the total number of replicas that the storage nodes report.
 fn chunks_stored(cluster: &Cluster) -> u64 {
     let nodes = cluster.json(&["nodes"]);
-    nodes["storage"].as_array().expect("nodes").iter().map(|node| node["chunks"].as_u64().unwrap_or(0)).sum()
+    nodes["storage"]
+        .as_array()
+        .expect("nodes")
+        .iter()
+        .map(|node| node["chunks"].as_u64().unwrap_or(0))
+        .sum()
 }
 
 fn json(result: &CommandResult) -> serde_json::Value {
-    serde_json::from_str(&result.stdout).unwrap_or_else(|error| panic!("{error}: {} {}", result.stdout, result.stderr))
+    serde_json::from_str(&result.stdout)
+        .unwrap_or_else(|error| panic!("{error}: {} {}", result.stdout, result.stderr))
 }
 
 /// Tests guarantees A15 and A16 (`docs/GUARANTEES.md`).

@@ -20,7 +20,10 @@ fn holders(cluster: &Cluster, name: &str) -> BTreeSet<u64> {
 fn verify_all(cluster: &Cluster) -> (i32, serde_json::Value) {
     let result = cluster.run(&["verify", "--all", "--json"]);
     let report = serde_json::from_str(&result.stdout);
-    (result.code, report.unwrap_or_else(|error| panic!("{error}: {}\n{}", result.stdout, result.stderr)))
+    (
+        result.code,
+        report.unwrap_or_else(|error| panic!("{error}: {}\n{}", result.stdout, result.stderr)),
+    )
 }
 
 /// Tests guarantee A87 (`docs/GUARANTEES.md`).
@@ -29,11 +32,17 @@ fn verify_all(cluster: &Cluster) -> (i32, serde_json::Value) {
 #[test]
 fn verify_finds_damaged_and_missing_copies_and_they_are_replaced() {
     let cluster = Cluster::start(1, 5);
-    // Save each node's empty index. A node that restarts with it does not notice that its chunks are missing.
+    // Save each node's empty index. A node that restarts with it does not notice that its chunks
+    // are missing.
     for node in 1..=5 {
         let data = cluster.data(&format!("storage-{node}"));
         assert!(
-            Command::new("cp").args(["-a", "stores", "older-stores"]).current_dir(data).status().unwrap().success()
+            Command::new("cp")
+                .args(["-a", "stores", "older-stores"])
+                .current_dir(data)
+                .status()
+                .unwrap()
+                .success()
         );
     }
 
@@ -41,46 +50,66 @@ fn verify_finds_damaged_and_missing_copies_and_they_are_replaced() {
     cluster.put("d/a", &content);
     cluster.put("d/b", &bytes(5_000, 88));
     cluster.run(&["copy", "--from", "d/a", "--to", "copy"]).succeeds();
-    wait_until("three copies of each", || ["d/a", "d/b"].iter().all(|name| holders(&cluster, name).len() == 3));
+    wait_until("three copies of each", || {
+        ["d/a", "d/b"].iter().all(|name| holders(&cluster, name).len() == 3)
+    });
 
     let (code, report) = verify_all(&cluster);
     // `copy` shares the replicas of `d/a`.
-    let counts = ["files", "chunks", "copies", "damaged", "missing", "not_checked"].map(|key| report[key].as_u64());
+    let counts = ["files", "chunks", "copies", "damaged", "missing", "not_checked"]
+        .map(|key| report[key].as_u64());
     assert_eq!((code, counts), (0, [3, 2, 6, 0, 0, 0].map(Some)), "{report}");
 
-    // Delay repair. On a busy machine, the restart below can take so long that repair would find the damage first.
+    // Delay repair. On a busy machine, the restart below can take so long that repair would find
+    // the damage first.
     cluster.run(&["settings", "set", "dead_after_ms=10min"]).succeeds();
 
     // Empty a node that holds `d/b`.
     let holders_of_a = holders(&cluster, "d/a");
     let emptied_node = *holders(&cluster, "d/b").first().expect("a holder");
-    let damaged_node = *holders_of_a.iter().find(|node| **node != emptied_node).expect("another holder");
+    let damaged_node =
+        *holders_of_a.iter().find(|node| **node != emptied_node).expect("another holder");
     let node = format!("storage-{emptied_node}");
     cluster.launcher(&["stop", &node]).succeeds();
     for directory in ["segments", "stores"] {
         std::fs::remove_dir_all(cluster.data(&node).join(directory)).unwrap();
     }
-    std::fs::rename(cluster.data(&node).join("older-stores"), cluster.data(&node).join("stores")).unwrap();
+    std::fs::rename(cluster.data(&node).join("older-stores"), cluster.data(&node).join("stores"))
+        .unwrap();
     cluster.launcher(&["restart", &node]).succeeds();
     wait_until("the emptied node is alive", || health(&cluster, emptied_node) == "alive");
 
     // Damage the replica last, so that scrubbing does not find it before `verify` does.
-    assert_eq!(flip_bits(&cluster, &format!("storage-{damaged_node}"), &content[150_000..150_032]), 1);
+    assert_eq!(
+        flip_bits(&cluster, &format!("storage-{damaged_node}"), &content[150_000..150_032]),
+        1
+    );
 
     let (code, report) = verify_all(&cluster);
     let missing = 1 + u64::from(holders_of_a.contains(&emptied_node));
-    let counts = ["copies", "damaged", "missing", "not_checked", "lost_chunks"].map(|key| report[key].as_u64());
+    let counts = ["copies", "damaged", "missing", "not_checked", "lost_chunks"]
+        .map(|key| report[key].as_u64());
     assert_eq!((code, counts), (7, [6, 1, missing, 0, 0].map(Some)), "{report}");
 
     let node_report = |node: u64| {
         let name = format!("storage-{node}");
-        report["nodes"].as_array().unwrap().iter().find(|node| node["name"] == name).expect("the node").clone()
+        report["nodes"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|node| node["name"] == name)
+            .expect("the node")
+            .clone()
     };
     assert_eq!(
         (&node_report(damaged_node)["damaged"], &node_report(emptied_node)["missing"]),
         (&1.into(), &missing.into())
     );
-    let affected_names = report["affected_files"].as_array().unwrap().iter().map(|file| file["name"].as_str().unwrap());
+    let affected_names = report["affected_files"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|file| file["name"].as_str().unwrap());
     assert_eq!(affected_names.collect::<BTreeSet<_>>(), BTreeSet::from(["copy", "d/a", "d/b"]));
     let page = metrics(&cluster.address(&format!("storage-{damaged_node}")));
     assert_eq!(value(&page, "dfs_chunks_damaged_total"), 1.0);

@@ -9,12 +9,12 @@ use dfs_core::limit::CHUNK_BYTES_MAX;
 use dfs_core::name::FileName;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::chunk::{
-    ChunkWritten, FoundBytes, HeldChunk, HeldChunks, ReadAnswer, ReadChunk, WriteAnswer, WriteChunk, WriteReply,
-    WriteTrailer,
+    ChunkWritten, FoundBytes, HeldChunk, HeldChunks, ReadAnswer, ReadChunk, WriteAnswer,
+    WriteChunk, WriteReply, WriteTrailer,
 };
 use dfs_core::wire::metadata::{
-    AllocateGroup, ChunkReport, CreateBlob, FinishedUpload, GroupPlacement, GroupReport, LocateGroups, UploadTarget,
-    UploadedBytes,
+    AllocateGroup, ChunkReport, CreateBlob, FinishedUpload, GroupPlacement, GroupReport,
+    LocateGroups, UploadTarget, UploadedBytes,
 };
 use dfs_transport::exchange::{CallError, Exchange};
 use dfs_transport::peers::{ConnectionClass, Destination};
@@ -64,17 +64,24 @@ impl ChunkWriter {
         let blob = reply.blob;
         let first_placement = reply.first_group.expect("a placement");
 
-        // Ask for a new placement that excludes all other nodes, so that the leader must choose `storage-1`.
+        // Ask for a new placement that excludes all other nodes, so that the leader must choose
+        // `storage-1`.
         let allocate = AllocateGroup {
             blob,
             nonce,
             group: first_placement.group,
             epoch: first_placement.epoch.next(),
-            excluded: (1..=STORAGE_NODES_MAX).map(NodeId).filter(|node| Some(*node) != storage.node).collect(),
+            excluded: (1..=STORAGE_NODES_MAX)
+                .map(NodeId)
+                .filter(|node| Some(*node) != storage.node)
+                .collect(),
             reports: Vec::new(),
         };
         let placement = peer.call(&metadata, &allocate).await.expect("a placement");
-        assert_eq!(placement.nodes.iter().map(|assigned| Some(assigned.node)).collect::<Vec<_>>(), [storage.node]);
+        assert_eq!(
+            placement.nodes.iter().map(|assigned| Some(assigned.node)).collect::<Vec<_>>(),
+            [storage.node]
+        );
 
         ChunkWriter { peer, storage, placement, metadata, name, blob, nonce }
     }
@@ -87,14 +94,25 @@ impl ChunkWriter {
     }
 
     /// Asks the storage node to accept a chunk of `length` bytes. Returns the node's response.
-    pub async fn offer(&self, index: u32, length: usize) -> Result<(Exchange, WriteAnswer), CallError> {
+    pub async fn offer(
+        &self,
+        index: u32,
+        length: usize,
+    ) -> Result<(Exchange, WriteAnswer), CallError> {
         self.send_offer(&self.write_request(index, length)).await
     }
 
     /// Sends a request to write a chunk. Returns the node's first response other than `Waiting`.
-    pub async fn send_offer(&self, request: &WriteChunk) -> Result<(Exchange, WriteAnswer), CallError> {
-        let mut exchange =
-            self.peer.peers.open(&self.storage, ConnectionClass::Bulk, request, deadline()).await.unwrap();
+    pub async fn send_offer(
+        &self,
+        request: &WriteChunk,
+    ) -> Result<(Exchange, WriteAnswer), CallError> {
+        let mut exchange = self
+            .peer
+            .peers
+            .open(&self.storage, ConnectionClass::Bulk, request, deadline())
+            .await
+            .unwrap();
 
         loop {
             match exchange.receive_message().await? {
@@ -105,7 +123,12 @@ impl ChunkWriter {
     }
 
     /// Writes a chunk with the checksums `sums`, which may be wrong.
-    pub async fn write(&self, index: u32, content: &[u8], sums: ChunkSums) -> Result<ChunkWritten, CallError> {
+    pub async fn write(
+        &self,
+        index: u32,
+        content: &[u8],
+        sums: ChunkSums,
+    ) -> Result<ChunkWritten, CallError> {
         let (mut exchange, answer) = self.offer(index, content.len()).await?;
         assert_eq!(answer, WriteAnswer::Send);
 
@@ -138,13 +161,26 @@ impl ChunkWriter {
         let index = ChunkIndex(0);
         let ChunkWritten { checksum, holders, proofs } = written;
         let chunk = ChunkReport { index, length, checksum, holders, proofs };
-        let reports = vec![GroupReport { group: GroupIndex(0), epoch: self.placement.epoch, chunks: vec![chunk] }];
-        let upload = FinishedUpload { blob: self.blob, nonce: self.nonce, size: length.into(), reports };
-        let file =
-            self.peer.create(&self.metadata, self.name.clone(), upload.size, Some(UploadedBytes::Open(upload))).await;
+        let reports = vec![GroupReport {
+            group: GroupIndex(0),
+            epoch: self.placement.epoch,
+            chunks: vec![chunk],
+        }];
+        let upload =
+            FinishedUpload { blob: self.blob, nonce: self.nonce, size: length.into(), reports };
+        let file = self
+            .peer
+            .create(
+                &self.metadata,
+                self.name.clone(),
+                upload.size,
+                Some(UploadedBytes::Open(upload)),
+            )
+            .await;
 
         // Locate the chunk, to get a token for reading it.
-        let locate = LocateGroups { inode: file.inode, blob: self.blob, first: GroupIndex(0), limit: 1 };
+        let locate =
+            LocateGroups { inode: file.inode, blob: self.blob, first: GroupIndex(0), limit: 1 };
         let page = self.peer.call(&self.metadata, &locate).await.expect("its location");
         let chunk = self.write_request(0, 1).chunk();
         let epoch = self.placement.epoch;
@@ -152,9 +188,16 @@ impl ChunkWriter {
     }
 
     /// Sends a request to read a chunk. The data can then be received from the returned exchange.
-    pub async fn begin_read(&self, request: &ReadChunk) -> Result<(Exchange, FoundBytes), CallError> {
-        let mut exchange =
-            self.peer.peers.open(&self.storage, ConnectionClass::Bulk, request, deadline()).await.unwrap();
+    pub async fn begin_read(
+        &self,
+        request: &ReadChunk,
+    ) -> Result<(Exchange, FoundBytes), CallError> {
+        let mut exchange = self
+            .peer
+            .peers
+            .open(&self.storage, ConnectionClass::Bulk, request, deadline())
+            .await
+            .unwrap();
 
         loop {
             if let ReadAnswer::Found(found) = exchange.receive_message().await? {

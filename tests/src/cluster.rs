@@ -22,11 +22,17 @@ pub const TIMEOUT: Duration = Duration::from_secs(40);
 /// To test an optimised build of this tree, set `DFS_CLI` to its absolute path.
 pub fn this_build() -> &'static str {
     static PATH: LazyLock<String> = LazyLock::new(|| {
-        let path = std::env::var("DFS_CLI").or_else(|_| std::env::var("CARGO_BIN_EXE_dfs-under-test"));
+        let path =
+            std::env::var("DFS_CLI").or_else(|_| std::env::var("CARGO_BIN_EXE_dfs-under-test"));
         path.unwrap_or_else(|_| {
-            // The test runs without Cargo, for example in a debugger. Its executable is in the directory `deps`, which is next to the program.
+            // The test runs without Cargo, for example in a debugger. Its executable is in the
+            // directory `deps`, which is next to the program.
             let test = std::env::current_exe().expect("the path of this test");
-            test.parent().expect("a directory").with_file_name("dfs-under-test").display().to_string()
+            test.parent()
+                .expect("a directory")
+                .with_file_name("dfs-under-test")
+                .display()
+                .to_string()
         })
     });
     &PATH
@@ -71,7 +77,8 @@ impl Cluster {
         }
     }
 
-    /// Starts a cluster with `metadata` metadata nodes and `storage` storage nodes. It has no gateway and no user.
+    /// Starts a cluster with `metadata` metadata nodes and `storage` storage nodes. It has no
+    /// gateway and no user.
     pub fn start(metadata: u16, storage: u16) -> Cluster {
         Cluster::with_gateways(metadata, storage, 0)
     }
@@ -79,24 +86,30 @@ impl Cluster {
     /// Like [`Cluster::start`], with S3 gateways. If there is one, the cluster has the user `dev`.
     pub fn with_gateways(metadata: u16, storage: u16, gateways: u16) -> Cluster {
         let cluster = Cluster::empty();
-        let [metadata, storage, gateways] = [metadata, storage, gateways].map(|count| count.to_string());
-        cluster.launcher(&["up", "-m", &metadata, "-s", &storage, "-g", &gateways, "-d"]).succeeds();
+        let [metadata, storage, gateways] =
+            [metadata, storage, gateways].map(|count| count.to_string());
+        cluster
+            .launcher(&["up", "-m", &metadata, "-s", &storage, "-g", &gateways, "-d"])
+            .succeeds();
         cluster
     }
 
-    /// Returns the output of `cluster env --json`: the URLs of the gateways, and the access key of `dev`.
+    /// Returns the output of `cluster env --json`: the URLs of the gateways, and the access key of
+    /// `dev`.
     pub fn s3_env(&self) -> serde_json::Value {
         self.json(&["cluster", "env"])
     }
 
     /// Returns the shared cluster, which has one metadata node and three storage nodes.
     ///
-    /// Use it in tests that do not disturb others. Three metadata nodes would almost double their CPU time.
+    /// Use it in tests that do not disturb others. Three metadata nodes would almost double their
+    /// CPU time.
     pub fn shared() -> Arc<Cluster> {
         Cluster::shared_or_start(1)
     }
 
-    /// Returns the shared cluster. If no test uses it now, starts it with `metadata` metadata nodes.
+    /// Returns the shared cluster. If no test uses it now, starts it with `metadata` metadata
+    /// nodes.
     pub(crate) fn shared_or_start(metadata: u16) -> Arc<Cluster> {
         static SHARED: Mutex<Weak<Cluster>> = Mutex::new(Weak::new());
 
@@ -156,11 +169,23 @@ impl Cluster {
     }
 
     pub fn upload(&self, file: &Path, name: &str) -> CommandResult {
-        self.run(&["upload".as_ref(), "--file".as_ref(), file.as_os_str(), "--name".as_ref(), name.as_ref()])
+        self.run(&[
+            "upload".as_ref(),
+            "--file".as_ref(),
+            file.as_os_str(),
+            "--name".as_ref(),
+            name.as_ref(),
+        ])
     }
 
     pub fn download(&self, name: &str, file: &Path) -> CommandResult {
-        self.run(&["download".as_ref(), "--name".as_ref(), name.as_ref(), "--out".as_ref(), file.as_os_str()])
+        self.run(&[
+            "download".as_ref(),
+            "--name".as_ref(),
+            name.as_ref(),
+            "--out".as_ref(),
+            file.as_os_str(),
+        ])
     }
 
     /// Creates a directory if necessary, and gives a user all rights on it.
@@ -185,7 +210,9 @@ impl Cluster {
 
         let replication = self.json(&["stat", "--name", name])["replication"].as_u64();
         wait_until("the file has all its copies", || {
-            crate::health::copies(self, name).iter().all(|chunk| Some(chunk.holders.len() as u64) == replication)
+            crate::health::copies(self, name)
+                .iter()
+                .all(|chunk| Some(chunk.holders.len() as u64) == replication)
         });
     }
 
@@ -200,7 +227,8 @@ impl Cluster {
     /// Runs a command with `--json` and returns the JSON that it prints.
     pub fn json(&self, arguments: &[&str]) -> serde_json::Value {
         let result = self.run(&[arguments, &["--json"]].concat()).succeeds();
-        serde_json::from_str(&result.stdout).unwrap_or_else(|error| panic!("{error}: {}", result.stdout))
+        serde_json::from_str(&result.stdout)
+            .unwrap_or_else(|error| panic!("{error}: {}", result.stdout))
     }
 
     /// Returns the names of all files that start with `prefix`.
@@ -224,7 +252,12 @@ impl Cluster {
         let status = self.launcher(&["status", "--json"]).succeeds();
         let status: serde_json::Value = serde_json::from_str(&status.stdout).expect("JSON");
 
-        let entry = status["nodes"].as_array().expect("nodes").iter().find(|other| other["name"] == node).cloned();
+        let entry = status["nodes"]
+            .as_array()
+            .expect("nodes")
+            .iter()
+            .find(|other| other["name"] == node)
+            .cloned();
         entry.unwrap_or_else(|| panic!("no {node}"))
     }
 
@@ -255,7 +288,8 @@ impl Drop for Cluster {
 
 /// Starts two clusters.
 pub fn two_clusters() -> [Cluster; 2] {
-    // Start one pair at a time. Otherwise several tests could each hold one cluster, and deadlock on the permit for the second.
+    // Start one pair at a time. Otherwise several tests could each hold one cluster, and deadlock
+    // on the permit for the second.
     static STARTING: Mutex<()> = Mutex::new(());
     let _starting = STARTING.lock();
     [(); 2].map(|()| Cluster::start(1, 1))
@@ -299,7 +333,8 @@ impl CommandResult {
 
     /// Panics unless the command failed with exit code `code` and an error that contains `text`.
     ///
-    /// Also panics if the error message has more than three lines, or if the program itself panicked.
+    /// Also panics if the error message has more than three lines, or if the program itself
+    /// panicked.
     #[track_caller]
     pub fn fails(self, code: i32, text: &str) -> CommandResult {
         assert_eq!(self.code, code, "{}\n{}", self.stdout, self.stderr);
@@ -346,8 +381,11 @@ pub fn suspend(process: Pid) {
     kill_process(process, Signal::STOP).expect("the process exists");
 
     wait_within(TIMEOUT, "the process has stopped", || {
-        let threads = std::fs::read_dir(format!("/proc/{process}/task")).expect("the process exists").flatten();
-        let mut states = threads.map(|thread| std::fs::read_to_string(thread.path().join("status")));
+        let threads = std::fs::read_dir(format!("/proc/{process}/task"))
+            .expect("the process exists")
+            .flatten();
+        let mut states =
+            threads.map(|thread| std::fs::read_to_string(thread.path().join("status")));
         states.all(|status| status.is_ok_and(|status| status.contains("State:\tT")))
     });
 }
@@ -383,8 +421,11 @@ pub fn wait_within(timeout: Duration, condition: &str, mut is_met: impl FnMut() 
     let start = Instant::now();
     while !is_met() {
         assert!(start.elapsed() < timeout, "not within {timeout:?}: {condition}");
-        // Poll less often over time. Most checks start a process, which takes CPU time from other tests.
-        std::thread::sleep((start.elapsed() / 20).clamp(Duration::from_millis(50), Duration::from_millis(500)));
+        // Poll less often over time. Most checks start a process, which takes CPU time from other
+        // tests.
+        std::thread::sleep(
+            (start.elapsed() / 20).clamp(Duration::from_millis(50), Duration::from_millis(500)),
+        );
     }
 }
 
@@ -432,12 +473,19 @@ impl Drop for ClusterPermit {
 
 /// Reports that this test is skipped because a program is missing. Panics with `CI=true`.
 pub fn skip_for_program(reason: impl std::fmt::Display) {
-    assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "no test is skipped with CI=true: {reason}");
+    assert!(
+        std::env::var_os("CI").is_none_or(|ci| ci != "true"),
+        "no test is skipped with CI=true: {reason}"
+    );
     skip(reason);
 }
 
 /// Reports that this test, or a part of it, is skipped.
 pub fn skip(reason: impl std::fmt::Display) {
     // Write to stderr directly, because the test harness captures the output of `eprintln!`.
-    let _ = writeln!(std::io::stderr(), "skipped {}: {reason}", std::thread::current().name().unwrap_or_default());
+    let _ = writeln!(
+        std::io::stderr(),
+        "skipped {}: {reason}",
+        std::thread::current().name().unwrap_or_default()
+    );
 }

@@ -31,18 +31,27 @@ pub fn exercise_volume(kubelet: &Kubelet) {
     fs::create_dir(pod.join("d")).and_then(|()| fs::write(pod.join("d/file"), &content)).unwrap();
     fs::hard_link(pod.join("d/file"), pod.join("link")).unwrap();
 
-    let expansion = kubelet.call(&ControllerExpandVolume { volume_id: volume.clone(), capacity_range: size(16 << 20) });
+    let expansion = kubelet.call(&ControllerExpandVolume {
+        volume_id: volume.clone(),
+        capacity_range: size(16 << 20),
+    });
     assert_eq!(expansion.capacity_bytes, 16 << 20);
 
     let snapshot_id = kubelet
-        .call(&CreateSnapshot { source_volume_id: volume.clone(), name: format!("of-{}", kubelet.class) })
+        .call(&CreateSnapshot {
+            source_volume_id: volume.clone(),
+            name: format!("of-{}", kubelet.class),
+        })
         .snapshot
         .snapshot_id;
     fs::write(pod.join("later"), "later").unwrap();
 
-    // Create one volume from the snapshot, and one from the volume. Only the second has the file `later`.
-    let snapshot_source = ContentSource { snapshot: Some(SourceId { id: snapshot_id.clone() }), volume: None };
-    let volume_source = ContentSource { snapshot: None, volume: Some(SourceId { id: volume.clone() }) };
+    // Create one volume from the snapshot, and one from the volume. Only the second has the file
+    // `later`.
+    let snapshot_source =
+        ContentSource { snapshot: Some(SourceId { id: snapshot_id.clone() }), volume: None };
+    let volume_source =
+        ContentSource { snapshot: None, volume: Some(SourceId { id: volume.clone() }) };
     for (name, source) in [("restored", snapshot_source), ("cloned", volume_source)] {
         let copy = kubelet.create(name, Some(source));
         let manner = kubelet.manner.replace(Manner::Once);
@@ -62,6 +71,10 @@ pub fn exercise_volume(kubelet: &Kubelet) {
     kubelet.fails(&deletion_of(&volume), Code::FAILED_PRECONDITION, "delete its snapshots first");
     kubelet.call(&DeleteSnapshot { snapshot_id });
     kubelet.call(&deletion_of(&volume));
-    assert_eq!(kubelet.cluster.json(&["stat", &kubelet.class])["entries"], 0, "a draft or a volume is left");
+    assert_eq!(
+        kubelet.cluster.json(&["stat", &kubelet.class])["entries"],
+        0,
+        "a draft or a volume is left"
+    );
     assert_eq!(kubelet.mounts(), [""; 0]);
 }

@@ -56,8 +56,11 @@ impl Dashboard {
     /// Opens a session with the current link, and reads the next link.
     pub fn enter(&mut self) -> Session {
         let response = self.request("GET", self.link_parts().1, "Host: localhost");
-        let line = response.lines().find_map(|line| line.strip_prefix("set-cookie: ")).expect("a cookie");
-        let [cookie, path, "HttpOnly", "SameSite=Strict"] = line.split("; ").collect::<Vec<_>>()[..] else {
+        let line =
+            response.lines().find_map(|line| line.strip_prefix("set-cookie: ")).expect("a cookie");
+        let [cookie, path, "HttpOnly", "SameSite=Strict"] =
+            line.split("; ").collect::<Vec<_>>()[..]
+        else {
             panic!("{line}");
         };
 
@@ -67,7 +70,11 @@ impl Dashboard {
 
     /// Requests a page as the session's browser would.
     pub fn get(&self, Session { home, cookie }: &Session, page: &str) -> String {
-        self.request("GET", &format!("{home}{page}"), &format!("Host: localhost\r\nCookie: other=1; {cookie}"))
+        self.request(
+            "GET",
+            &format!("{home}{page}"),
+            &format!("Host: localhost\r\nCookie: other=1; {cookie}"),
+        )
     }
 
     /// Waits until a page's text contains all of `parts`. Returns the page's HTML.

@@ -12,7 +12,13 @@ pub fn partial_files(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Starts a download and pauses its process when the temporary file has at least `min_bytes` bytes.
-pub fn pause_download_at(cluster: &Cluster, name: &str, out: &Path, min_bytes: u64, flags: &[&str]) -> Child {
+pub fn pause_download_at(
+    cluster: &Cluster,
+    name: &str,
+    out: &Path,
+    min_bytes: u64,
+    flags: &[&str],
+) -> Child {
     let arguments = ["download", "-n", name, "-o", out.to_str().unwrap()];
     let mut command = cluster.command(&[&arguments, flags].concat());
     let child = command.spawn().unwrap();

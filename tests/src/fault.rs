@@ -8,7 +8,8 @@ use std::path::PathBuf;
 /// Returns the files in which a storage node stores its chunks.
 pub fn segments(cluster: &Cluster, node: &str) -> Vec<PathBuf> {
     let directory = cluster.data(node).join("segments");
-    let mut files: Vec<PathBuf> = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut files: Vec<PathBuf> =
+        std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files
 }
@@ -21,7 +22,8 @@ pub fn flip_bits(cluster: &Cluster, node: &str, pattern: &[u8]) -> usize {
 
     for path in segments(cluster, node) {
         let mut content = std::fs::read(&path).unwrap();
-        // Cut off the trailing zeros. Most of a segment is unused, and searching it would take seconds.
+        // Cut off the trailing zeros. Most of a segment is unused, and searching it would take
+        // seconds.
         while let Some(used_part) = content.strip_suffix(&[0; 4096]) {
             content.truncate(used_part.len());
         }
@@ -58,6 +60,7 @@ impl Drop for PausedNode {
 /// Adds a line to a node's settings, and restarts the node.
 pub fn restart_with(cluster: &Cluster, node: &str, line: &str) {
     let settings = cluster.settings_file(node);
-    std::fs::write(&settings, format!("{}{line}\n", std::fs::read_to_string(&settings).unwrap())).unwrap();
+    std::fs::write(&settings, format!("{}{line}\n", std::fs::read_to_string(&settings).unwrap()))
+        .unwrap();
     cluster.launcher(&["restart", node]).succeeds();
 }

@@ -17,7 +17,15 @@ pub fn fast_cluster(metadata: u16, storage: u16) -> Cluster {
 /// Shortens the timeouts of failure detection, and restarts the leader.
 pub fn shorten_windows(cluster: &Cluster) {
     let dead_after = format!("dead_after_ms={}ms", DEAD_AFTER.as_millis());
-    cluster.run(&["settings", "set", "heartbeat_interval_ms=300ms", "suspect_after_ms=2s", &dead_after]).succeeds();
+    cluster
+        .run(&[
+            "settings",
+            "set",
+            "heartbeat_interval_ms=300ms",
+            "suspect_after_ms=2s",
+            &dead_after,
+        ])
+        .succeeds();
     cluster.launcher(&["restart", &cluster.leader()]).succeeds();
 }
 
@@ -42,10 +50,14 @@ pub fn copies(cluster: &Cluster, name: &str) -> Vec<ChunkReplicas> {
     let groups = file["groups"].as_array().expect("groups").iter();
     let chunks = groups.flat_map(|group| group["chunks"].as_array().expect("chunks").clone());
 
-    let nodes =
-        |list: &serde_json::Value| list.as_array().expect("nodes").iter().filter_map(|node| node.as_u64()).collect();
+    let nodes = |list: &serde_json::Value| {
+        list.as_array().expect("nodes").iter().filter_map(|node| node.as_u64()).collect()
+    };
     chunks
-        .map(|chunk| ChunkReplicas { holders: nodes(&chunk["holders"]), verified: nodes(&chunk["verified"]) })
+        .map(|chunk| ChunkReplicas {
+            holders: nodes(&chunk["holders"]),
+            verified: nodes(&chunk["verified"]),
+        })
         .collect()
 }
 
@@ -59,5 +71,6 @@ pub fn health(cluster: &Cluster, node: u64) -> String {
 
 /// How long repair may take.
 ///
-/// It covers detecting the dead node, waiting for the upload's late replicas, copying, and a margin.
+/// It covers detecting the dead node, waiting for the upload's late replicas, copying, and a
+/// margin.
 pub const REPAIRED_WITHIN: Duration = Duration::from_secs(120);

@@ -1,4 +1,5 @@
-//! Imitates Kubernetes: runs the CSI driver's processes, and calls them as the kubelet and the sidecars do.
+//! Imitates Kubernetes: runs the CSI driver's processes, and calls them as the kubelet and the
+//! sidecars do.
 
 use crate::cluster::{Cluster, TIMEOUT, executable, wait_until, wait_within};
 use dfs_csi::grpc::{self, Code, Status};
@@ -45,7 +46,11 @@ pub struct Kubelet {
 /// Returns the capability of a volume that many nodes can write, mounted for `group`.
 pub fn capability(group: &str) -> Option<VolumeCapability> {
     let mount = MountVolume { volume_mount_group: group.to_owned(), ..MountVolume::default() };
-    Some(VolumeCapability { block: None, mount: Some(mount), access_mode: Some(MULTI_NODE_MULTI_WRITER) })
+    Some(VolumeCapability {
+        block: None,
+        mount: Some(mount),
+        access_mode: Some(MULTI_NODE_MULTI_WRITER),
+    })
 }
 
 pub fn size(bytes: i64) -> Option<CapacityRange> {
@@ -77,8 +82,10 @@ impl Kubelet {
 
         // Make the directory a shared mount, as that of a real kubelet is.
         rustix::mount::mount_bind(kubelet.path("kubelet"), kubelet.path("kubelet")).unwrap();
-        rustix::mount::mount_change(kubelet.path("kubelet"), MountPropagationFlags::PRIVATE).unwrap();
-        rustix::mount::mount_change(kubelet.path("kubelet"), MountPropagationFlags::SHARED).unwrap();
+        rustix::mount::mount_change(kubelet.path("kubelet"), MountPropagationFlags::PRIVATE)
+            .unwrap();
+        rustix::mount::mount_change(kubelet.path("kubelet"), MountPropagationFlags::SHARED)
+            .unwrap();
 
         kubelet.apply_secrets();
         kubelet.start_parts();
@@ -87,10 +94,14 @@ impl Kubelet {
 
     /// Runs `csi setup`, and saves the client file of each Secret under the Secret's name.
     pub fn apply_secrets(&self) {
-        let list: serde_json::Value =
-            serde_json::from_str(&self.cluster.run(&["csi", "setup", &self.class]).succeeds().stdout).unwrap();
+        let list: serde_json::Value = serde_json::from_str(
+            &self.cluster.run(&["csi", "setup", &self.class]).succeeds().stdout,
+        )
+        .unwrap();
 
-        for secret in list["items"].as_array().unwrap().iter().filter(|item| item["kind"] == "Secret") {
+        for secret in
+            list["items"].as_array().unwrap().iter().filter(|item| item["kind"] == "Secret")
+        {
             let name = secret["metadata"]["name"].as_str().unwrap();
             let client_file = secret["stringData"]["client.toml"].as_str().unwrap();
             fs::write(self.path(name), client_file).unwrap();
@@ -105,7 +116,10 @@ impl Kubelet {
     pub fn start_parts(&self) {
         for part in PARTS.into_iter().filter(|part| !self.parts.borrow().contains_key(part)) {
             let mut command = executable();
-            command.args(["csi", part, "--socket"]).arg(self.socket(part)).env("TMPDIR", self.path("tmp"));
+            command
+                .args(["csi", part, "--socket"])
+                .arg(self.socket(part))
+                .env("TMPDIR", self.path("tmp"));
             if part == "node" {
                 command.args(["--name", "oak", "--mounter"]).arg(self.socket("mounter"));
             } else {
@@ -121,7 +135,9 @@ impl Kubelet {
         }
 
         for part in PARTS {
-            wait_until("the part serves", || self.runtime.block_on(grpc::call(&self.socket(part), &Probe {})).is_ok());
+            wait_until("the part serves", || {
+                self.runtime.block_on(grpc::call(&self.socket(part), &Probe {})).is_ok()
+            });
         }
     }
 
@@ -140,8 +156,10 @@ impl Kubelet {
     /// Returns the process that mounts a volume. Its id is the first word of the mount's status.
     pub fn mount_process(&self, volume: &str) -> Pid {
         let mut status = [0; 4096];
-        let length = rustix::fs::getxattr(self.staging(volume), "system.dfs.status", &mut status).unwrap();
-        let pid = str::from_utf8(&status[..length]).unwrap().split(' ').next().unwrap().parse().unwrap();
+        let length =
+            rustix::fs::getxattr(self.staging(volume), "system.dfs.status", &mut status).unwrap();
+        let pid =
+            str::from_utf8(&status[..length]).unwrap().split(' ').next().unwrap().parse().unwrap();
         Pid::from_raw(pid).unwrap()
     }
 
@@ -152,7 +170,8 @@ impl Kubelet {
 
         // Look for open files, because a process stays in `/proc` until its parent reaps it.
         wait_until("the process has gone", || {
-            fs::read_dir(format!("/proc/{pid}/fd")).map_or(true, |mut open_files| open_files.next().is_none())
+            fs::read_dir(format!("/proc/{pid}/fd"))
+                .map_or(true, |mut open_files| open_files.next().is_none())
         });
     }
 
@@ -169,7 +188,8 @@ impl Kubelet {
     pub fn try_call<M: Method>(&self, request: &M) -> Result<M::Response, Status> {
         let mut outcome = None;
         wait_within(3 * TIMEOUT, "the earlier call ends", || {
-            let result = outcome.insert(self.runtime.block_on(grpc::call(&self.socket_of::<M>(), request)));
+            let result =
+                outcome.insert(self.runtime.block_on(grpc::call(&self.socket_of::<M>(), request)));
             !is_aborted(result)
         });
         outcome.unwrap()
@@ -179,19 +199,26 @@ impl Kubelet {
     #[track_caller]
     pub fn fails<M: Method<Response: std::fmt::Debug>>(&self, request: &M, code: Code, text: &str) {
         let status = self.try_call(request).unwrap_err();
-        assert!(status.code == code && status.message.contains(text) && !status.message.contains('\n'), "{status:?}");
+        assert!(
+            status.code == code && status.message.contains(text) && !status.message.contains('\n'),
+            "{status:?}"
+        );
     }
 
     /// Makes a call in the way that `manner` selects. All responses must be the same.
     #[track_caller]
-    pub fn call<M: Method<Response: PartialEq + std::fmt::Debug>>(&self, request: &M) -> M::Response {
+    pub fn call<M: Method<Response: PartialEq + std::fmt::Debug>>(
+        &self,
+        request: &M,
+    ) -> M::Response {
         let earlier_outcomes = match self.manner.get() {
             Manner::Once => Vec::new(),
             Manner::Repeated => self.call_twice_at_once(request),
             Manner::Interrupted => vec![self.call_with_restarts(request)],
         };
 
-        let response = self.try_call(request).unwrap_or_else(|status| panic!("{}: {status}", M::PATH));
+        let response =
+            self.try_call(request).unwrap_or_else(|status| panic!("{}: {status}", M::PATH));
         for outcome in earlier_outcomes {
             if !is_aborted(&outcome) {
                 assert_eq!(outcome.as_ref(), Ok(&response), "{}", M::PATH);
@@ -203,21 +230,24 @@ impl Kubelet {
 
     fn call_twice_at_once<M: Method>(&self, request: &M) -> Vec<Result<M::Response, Status>> {
         let socket = self.socket_of::<M>();
-        let calls = async { tokio::join!(grpc::call(&socket, request), grpc::call(&socket, request)) };
+        let calls =
+            async { tokio::join!(grpc::call(&socket, request), grpc::call(&socket, request)) };
 
         let (first, second) = self.runtime.block_on(calls);
         vec![first, second]
     }
 
-    /// Retries a call with a growing timeout until it finishes. Restarts the driver after each attempt.
+    /// Retries a call with a growing timeout until it finishes. Restarts the driver after each
+    /// attempt.
     #[track_caller]
     fn call_with_restarts<M: Method>(&self, request: &M) -> Result<M::Response, Status> {
         let socket = self.socket_of::<M>();
         let mut timeout = Duration::from_millis(2);
 
         loop {
-            let attempt =
-                self.runtime.block_on(async { tokio::time::timeout(timeout, grpc::call(&socket, request)).await });
+            let attempt = self.runtime.block_on(async {
+                tokio::time::timeout(timeout, grpc::call(&socket, request)).await
+            });
             self.kill_parts();
             self.start_parts();
 
@@ -247,7 +277,9 @@ impl Kubelet {
 
     /// Returns the path at which a volume is staged.
     fn staging(&self, volume: &str) -> String {
-        self.path(&format!("kubelet/staging-{}", volume.replace([':', '/'], "-"))).display().to_string()
+        self.path(&format!("kubelet/staging-{}", volume.replace([':', '/'], "-")))
+            .display()
+            .to_string()
     }
 
     /// Returns the path at which a pod's volume is published.
@@ -264,11 +296,15 @@ impl Kubelet {
     }
 
     pub fn unstaging_of(&self, volume: &str) -> NodeUnstageVolume {
-        NodeUnstageVolume { volume_id: volume.to_owned(), staging_target_path: self.staging(volume) }
+        NodeUnstageVolume {
+            volume_id: volume.to_owned(),
+            staging_target_path: self.staging(volume),
+        }
     }
 
     pub fn publishing_of(&self, volume: &str, pod: &str) -> NodePublishVolume {
-        let NodeStageVolume { volume_id, staging_target_path, volume_capability } = self.staging_of(volume);
+        let NodeStageVolume { volume_id, staging_target_path, volume_capability } =
+            self.staging_of(volume);
         NodePublishVolume {
             volume_id,
             staging_target_path,
@@ -286,7 +322,10 @@ impl Kubelet {
     }
 
     pub fn unpublish(&self, volume: &str, pod: &str) {
-        self.call(&NodeUnpublishVolume { volume_id: volume.to_owned(), target_path: self.target(pod) });
+        self.call(&NodeUnpublishVolume {
+            volume_id: volume.to_owned(),
+            target_path: self.target(pod),
+        });
         assert!(!Path::new(&self.target(pod)).exists());
     }
 
@@ -298,8 +337,14 @@ impl Kubelet {
     /// Returns the mount points of all volumes. A path appears once for each mount on it.
     pub fn mounts(&self) -> Vec<String> {
         let table = fs::read_to_string("/proc/self/mounts").unwrap();
-        let paths = table.lines().filter(|line| line.contains(" fuse.dfs ")).filter_map(|line| line.split(' ').nth(1));
-        paths.filter(|path| Path::new(path).starts_with(self.root.path())).map(str::to_owned).collect()
+        let paths = table
+            .lines()
+            .filter(|line| line.contains(" fuse.dfs "))
+            .filter_map(|line| line.split(' ').nth(1));
+        paths
+            .filter(|path| Path::new(path).starts_with(self.root.path()))
+            .map(str::to_owned)
+            .collect()
     }
 }
 
@@ -307,7 +352,8 @@ impl Drop for Kubelet {
     fn drop(&mut self) {
         self.kill_parts();
 
-        for path in self.mounts().into_iter().rev().map(PathBuf::from).chain([self.path("kubelet")]) {
+        for path in self.mounts().into_iter().rev().map(PathBuf::from).chain([self.path("kubelet")])
+        {
             let _ = rustix::mount::unmount(path, UnmountFlags::DETACH);
         }
 

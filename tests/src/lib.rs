@@ -1,4 +1,5 @@
-//! Starts and drives real clusters, mounts and gateways for the test targets `integration` and `extended`.
+//! Starts and drives real clusters, mounts and gateways for the test targets `integration` and
+//! `extended`.
 //!
 //! Begin with [`cluster::Cluster`]. A helper that only one file of tests needs stays in that file.
 

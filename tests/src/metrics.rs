@@ -6,7 +6,8 @@ use std::time::Duration;
 
 /// Sends an HTTP request to `address` and returns the whole response.
 pub fn http_request(address: &str, request: &str) -> String {
-    let mut connection = TcpStream::connect(address).unwrap_or_else(|error| panic!("{address}: {error}"));
+    let mut connection =
+        TcpStream::connect(address).unwrap_or_else(|error| panic!("{address}: {error}"));
     connection.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
     connection.write_all(request.as_bytes()).expect("a request");
 

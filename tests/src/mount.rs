@@ -1,6 +1,8 @@
 //! Mounts a cluster with the real kernel, and runs scripts in it.
 
-use crate::cluster::{Cluster, CommandResult, TIMEOUT, build, executable, finish, signal, this_build, wait_until};
+use crate::cluster::{
+    Cluster, CommandResult, TIMEOUT, build, executable, finish, signal, this_build, wait_until,
+};
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io::Write;
@@ -33,7 +35,8 @@ fails() { local got; ! got=$("${@:2}" 2>&1) && [[ $got == *"$1"* ]] || { echo "$
 soon() { local end=$((SECONDS + 20)); until "$@"; do ((SECONDS < end)) || { echo "never: $*" >&2; exit 1; }; sleep 0.1; done; }
 "#;
 
-/// The directory `tests` of the repository. Scripts find their Python programs below it, as `$TESTS`.
+/// The directory `tests` of the repository. Scripts find their Python programs below it, as
+/// `$TESTS`.
 const TESTS_DIRECTORY: &str = env!("CARGO_MANIFEST_DIR");
 
 /// A shell loop that prints 20 SQL transactions, each of which adds two rows.
@@ -41,7 +44,8 @@ pub const INSERTS: &str = r#"for n in {1..20}; do echo "begin; create table if n
     create index if not exists i on t(b); insert into t(b) values (randomblob(3000)), (randomblob(50));
     update t set b = randomblob(900) where a % 7 = $n % 7; commit;"; done"#;
 
-/// Returns true, and prints the reason, if this machine cannot mount or lacks one of these programs.
+/// Returns true, and prints the reason, if this machine cannot mount or lacks one of these
+/// programs.
 pub fn is_skipped(programs: &[&str]) -> bool {
     if let Err(error) = File::options().read(true).write(true).open("/dev/fuse") {
         crate::cluster::skip(format_args!("/dev/fuse: {error}"));
@@ -55,7 +59,8 @@ pub fn is_skipped(programs: &[&str]) -> bool {
 
     let path = std::env::var_os("PATH").unwrap_or_default();
     for program in programs {
-        let is_installed = std::env::split_paths(&path).any(|directory| directory.join(program).exists());
+        let is_installed =
+            std::env::split_paths(&path).any(|directory| directory.join(program).exists());
         if !is_installed {
             crate::cluster::skip_for_program(format_args!("{program} is not installed"));
             return true;
@@ -128,7 +133,8 @@ impl Mounted {
         }
         command.args(options).arg(&root).stderr(File::create(local.path().join("log")).unwrap());
 
-        let mut mounted = Mounted { process: command.spawn().unwrap(), root, prefix, local, cluster };
+        let mut mounted =
+            Mounted { process: command.spawn().unwrap(), root, prefix, local, cluster };
         wait_until("the cluster is mounted", || {
             assert_eq!(mounted.process.try_wait().unwrap(), None);
             mounted.log().contains("mounted on")
@@ -153,7 +159,10 @@ impl Mounted {
     pub fn shell(&self, script: &str) -> Command {
         let mut command = build("bash");
         command.arg("-c").arg(format!("{CHECKS}cd \"$ROOT\"\n{script}"));
-        command.env("ROOT", &self.root).env("LOCAL", self.local.path()).env("HOME", self.local.path());
+        command
+            .env("ROOT", &self.root)
+            .env("LOCAL", self.local.path())
+            .env("HOME", self.local.path());
         command
             .envs([("DFS", this_build()), ("PREFIX", &self.prefix), ("LC_ALL", "C")])
             .env("DFS_CLUSTER", self.cluster.path());
@@ -175,16 +184,21 @@ impl Mounted {
 
     /// Runs a Python program in the mounted directory. `path` is relative to the directory `tests`.
     ///
-    /// The program can import `src/mount/checks.py`, where this mount is `FIRST` and `other` is `SECOND`.
+    /// The program can import `src/mount/checks.py`, where this mount is `FIRST` and `other` is
+    /// `SECOND`.
     #[track_caller]
     pub fn run_python(&self, other: &Mounted, path: &str) {
         // `-B` keeps `__pycache__` out of the source tree.
-        self.run_with(other, &format!(r#"PYTHONPATH="$TESTS/src/mount" python3 -B "$TESTS/{path}""#));
+        self.run_with(
+            other,
+            &format!(r#"PYTHONPATH="$TESTS/src/mount" python3 -B "$TESTS/{path}""#),
+        );
     }
 
     /// Starts a program that writes a file, and keeps it open until the test waits for the program.
     ///
-    /// The test cannot keep the file open itself. Any program that another test starts would inherit and close the descriptor, which stores the file.
+    /// The test cannot keep the file open itself. Any program that another test starts would
+    /// inherit and close the descriptor, which stores the file.
     pub fn writer(&self, name: &str, bytes: &[u8]) -> Child {
         // Use `tee`, because `dd` closes a duplicate of the descriptor when it starts.
         let script = format!("exec tee {name} >/dev/null");
@@ -228,7 +242,8 @@ pub fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// Calls `round` with a new seed until a chaos tour of the shared cluster ends. The tour takes `MOUNT_MINUTES`.
+/// Calls `round` with a new seed until a chaos tour of the shared cluster ends. The tour takes
+/// `MOUNT_MINUTES`.
 pub fn repeat_during_a_chaos_tour(round: impl Fn(u64)) {
     // The tour also stops metadata nodes, so it needs three.
     let cluster = Cluster::shared_or_start(3);
@@ -237,7 +252,8 @@ pub fn repeat_during_a_chaos_tour(round: impl Fn(u64)) {
 
     let mut command = executable();
     command.args(["chaos", "tour", "--seed", &seed.to_string(), "--for", &duration]);
-    let mut tour = command.arg("--dir").arg(cluster.path()).stderr(std::io::stderr()).spawn().unwrap();
+    let mut tour =
+        command.arg("--dir").arg(cluster.path()).stderr(std::io::stderr()).spawn().unwrap();
 
     let mut rounds = 0;
     while tour.try_wait().unwrap().is_none() {

@@ -25,21 +25,36 @@ pub struct TestPeer {
 }
 
 impl TestPeer {
-    /// Creates a client with a certificate for `role` and `name`. Issues the certificate if necessary.
+    /// Creates a client with a certificate for `role` and `name`. Issues the certificate if
+    /// necessary.
     pub fn new(cluster: &Cluster, role: Role, name: &str) -> TestPeer {
         let world = World::production("caller");
-        let settings = EndpointSettings { listen: "127.0.0.1:0".parse().unwrap(), ..EndpointSettings::default() };
-        let endpoint = Endpoint::bind(&world, identity(cluster, role, name), settings).expect("a socket");
+        let settings = EndpointSettings {
+            listen: "127.0.0.1:0".parse().unwrap(),
+            ..EndpointSettings::default()
+        };
+        let endpoint =
+            Endpoint::bind(&world, identity(cluster, role, name), settings).expect("a socket");
         TestPeer { peers: endpoint.peers(), world }
     }
 
     /// Sends a request on the control connection, and waits for the reply.
-    pub async fn call<R: Request>(&self, to: &Destination, request: &R) -> Result<R::Reply, CallError> {
+    pub async fn call<R: Request>(
+        &self,
+        to: &Destination,
+        request: &R,
+    ) -> Result<R::Reply, CallError> {
         self.peers.call(to, ConnectionClass::Control, request, deadline()).await
     }
 
     /// Commits a new file of `size` bytes. An empty one needs no upload.
-    pub async fn create(&self, to: &Destination, name: FileName, size: u64, upload: Option<UploadedBytes>) -> FileInfo {
+    pub async fn create(
+        &self,
+        to: &Destination,
+        name: FileName,
+        size: u64,
+        upload: Option<UploadedBytes>,
+    ) -> FileInfo {
         static REQUESTS: AtomicU64 = AtomicU64::new(1);
         let number = REQUESTS.fetch_add(1, Ordering::Relaxed);
         let time = FileTime(1);
@@ -64,7 +79,9 @@ fn identity(cluster: &Cluster, role: Role, name: &str) -> Identity {
     let stem = format!("{}-{name}", role.word());
     if !directory.join(format!("{stem}.pem")).exists() {
         let mut issue = executable();
-        issue.args(["certs", "issue", "--role", role.word(), "--name", name, "--dir"]).arg(&directory);
+        issue
+            .args(["certs", "issue", "--role", role.word(), "--name", name, "--dir"])
+            .arg(&directory);
         CommandResult::run(issue).succeeds();
     }
 
@@ -79,7 +96,11 @@ pub fn destination(cluster: &Cluster, name: &str) -> Destination {
     let (role, node) = name.split_once('-').expect("a role and a number");
     let role = Role::ALL.into_iter().find(|other| other.word() == role).expect("a role");
     let node = NodeId(node.parse().expect("a number"));
-    Destination { address: cluster.address(name).parse().expect("an address"), role, node: Some(node) }
+    Destination {
+        address: cluster.address(name).parse().expect("an address"),
+        role,
+        node: Some(node),
+    }
 }
 
 /// Returns a deadline in ten seconds, which is enough for a reply even on a busy machine.

@@ -51,7 +51,10 @@ impl S3 {
     /// Sends requests to the first gateway of a cluster, as the user `dev`.
     pub fn of(cluster: Arc<Cluster>) -> S3 {
         let settings = cluster.s3_env();
-        let address = settings["endpoint"].as_str().and_then(|url| url.strip_prefix("http://")).expect("a URL");
+        let address = settings["endpoint"]
+            .as_str()
+            .and_then(|url| url.strip_prefix("http://"))
+            .expect("a URL");
         S3 { cluster, address: address.to_owned(), key: key_in(&settings) }
     }
 
@@ -59,7 +62,8 @@ impl S3 {
     pub fn new_user(&self, name: &str) -> S3 {
         let scratch = self.cluster.scratch();
         let cluster = &self.cluster;
-        let mut add = cluster.command(&["users", "add", name, "--buckets", "10", "--object-lock", "36525d"]);
+        let mut add =
+            cluster.command(&["users", "add", name, "--buckets", "10", "--object-lock", "36525d"]);
         add.current_dir(scratch.path());
         crate::cluster::CommandResult::run(add).succeeds();
 
@@ -121,8 +125,9 @@ pub fn etag(response: Response) -> String {
 
 /// Returns true, and reports the test as skipped, if one of the shell commands in `probes` fails.
 pub fn is_skipped(probes: &[&str]) -> bool {
-    let works =
-        |probe: &str| Command::new("sh").args(["-c", probe]).output().is_ok_and(|output| output.status.success());
+    let works = |probe: &str| {
+        Command::new("sh").args(["-c", probe]).output().is_ok_and(|output| output.status.success())
+    };
     let Some(probe) = probes.iter().find(|probe| !works(probe)) else { return false };
     crate::cluster::skip_for_program(format_args!("`{probe}` fails"));
     true

@@ -1,10 +1,13 @@
-//! Starts clusters that machines join by invitation. Each machine is a directory and a loopback address.
+//! Starts clusters that machines join by invitation. Each machine is a directory and a loopback
+//! address.
 
 mod credentials;
 mod hosts;
 pub mod stored;
 
-use crate::cluster::{ClusterPermit, CommandResult, TIMEOUT, bytes, executable, finish, signal, wait_until};
+use crate::cluster::{
+    ClusterPermit, CommandResult, TIMEOUT, bytes, executable, finish, signal, wait_until,
+};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
@@ -32,7 +35,11 @@ impl Site {
     pub fn new() -> Site {
         // Give each site its own loopback network, so that all sites can use the same ports.
         static NEXT: AtomicU8 = AtomicU8::new(1);
-        let network = format!("127.{}.{}", 1 + std::process::id() % 250, NEXT.fetch_add(1, Ordering::Relaxed));
+        let network = format!(
+            "127.{}.{}",
+            1 + std::process::id() % 250,
+            NEXT.fetch_add(1, Ordering::Relaxed)
+        );
 
         Site {
             _permit: ClusterPermit::acquire(),
@@ -49,8 +56,11 @@ impl Site {
         site.start(1);
         site.until_reachable(1);
 
-        site.admin("settings set heartbeat_interval_ms=200ms suspect_after_ms=3s dead_after_ms=5s rebalance_min_mib=0")
-            .succeeds();
+        site.admin(
+            "settings set heartbeat_interval_ms=200ms suspect_after_ms=3s dead_after_ms=5s \
+             rebalance_min_mib=0",
+        )
+        .succeeds();
         site
     }
 
@@ -87,7 +97,10 @@ impl Site {
 
     /// Like [`Site::command`], with another build.
     pub fn command_of(&self, mut command: Command, machine: u8, line: &str) -> Command {
-        command.args(line.split_whitespace()).current_dir(self.path("")).env("HOME", self.path("home"));
+        command
+            .args(line.split_whitespace())
+            .current_dir(self.path(""))
+            .env("HOME", self.path("home"));
         command
             .env("DFS_MACHINE", self.path(&format!("m{machine}")))
             .env_remove("XDG_CONFIG_HOME")
@@ -128,13 +141,19 @@ impl Site {
         let settings = self.path(&format!("m{machine}/machine.toml"));
         let mut table: toml::Table = fs::read_to_string(&settings).unwrap().parse().unwrap();
 
-        // Reserve no space. The default reserve is a share of the file system, which may not be free here.
-        table["settings"]["storage"] = toml::toml! { reserve_bytes = "0" metrics_listen = "off" }.into();
+        // Reserve no space. The default reserve is a share of the file system, which may not be
+        // free here.
+        table["settings"]["storage"] =
+            toml::toml! { reserve_bytes = "0" metrics_listen = "off" }.into();
         table["settings"]["metadata"] = toml::toml! { metrics_listen = "off" }.into();
 
-        // Set the same datagram size as `executable`, because the service does not pass that variable to its nodes.
+        // Set the same datagram size as `executable`, because the service does not pass that
+        // variable to its nodes.
         for role in ["storage", "metadata"] {
-            table["settings"][role].as_table_mut().unwrap().insert("max_udp_payload_bytes".to_owned(), 1472.into());
+            table["settings"][role]
+                .as_table_mut()
+                .unwrap()
+                .insert("max_udp_payload_bytes".to_owned(), 1472.into());
         }
 
         fs::write(settings, table.to_string()).unwrap();
@@ -147,8 +166,14 @@ impl Site {
     }
 
     fn spawn(&self, machine: u8, mut command: Command) {
-        let log = File::options().append(true).create(true).open(self.path(&format!("m{machine}.log"))).unwrap();
-        assert!(self.services.lock().insert(machine, command.stderr(log).spawn().unwrap()).is_none());
+        let log = File::options()
+            .append(true)
+            .create(true)
+            .open(self.path(&format!("m{machine}.log")))
+            .unwrap();
+        assert!(
+            self.services.lock().insert(machine, command.stderr(log).spawn().unwrap()).is_none()
+        );
     }
 
     /// Stops the service of a machine, and returns its exit code.
@@ -187,9 +212,12 @@ impl Site {
         wait_until("all nodes work", || {
             let members = self.json("nodes")["metadata"].as_array().map_or(0, Vec::len);
             let states = self.states();
-            let are_alive = states.len() == storage && states.values().all(|state| state == "alive");
+            let are_alive =
+                states.len() == storage && states.values().all(|state| state == "alive");
 
-            are_alive && members == metadata && !self.problems().iter().any(|kind| kind == "metadata_nodes_degraded")
+            are_alive
+                && members == metadata
+                && !self.problems().iter().any(|kind| kind == "metadata_nodes_degraded")
         });
     }
 
@@ -202,7 +230,8 @@ impl Site {
     /// Uploads the file `file-SEED`.
     pub fn put(&self, seed: u64) {
         fs::write(self.path("source"), bytes(1_500_000, seed)).unwrap();
-        self.admin(&format!("upload --file source --name file-{seed} --chunk-size 256KiB")).succeeds();
+        self.admin(&format!("upload --file source --name file-{seed} --chunk-size 256KiB"))
+            .succeeds();
     }
 
     /// Downloads a file that [`Site::put`] uploaded, and checks its content.
@@ -214,8 +243,10 @@ impl Site {
 
     /// Sets up a mirror of a directory of `source`, under the same name. `machine` runs it.
     pub fn follow(&self, machine: u8, source: &Site, directory: &str) {
-        let invitation = source.admin(&format!("mirror allow {directory} other-site")).succeeds().stdout;
-        self.run(machine, &format!("mirror add {directory} --from {invitation} --every 1s")).succeeds();
+        let invitation =
+            source.admin(&format!("mirror allow {directory} other-site")).succeeds().stdout;
+        self.run(machine, &format!("mirror add {directory} --from {invitation} --every 1s"))
+            .succeeds();
     }
 
     /// Waits until the last snapshot of a mirror has a file with this text.
@@ -250,7 +281,10 @@ pub fn process(site: &Site, machine: u8, node: u64) -> Pid {
 /// Finds a node's process by searching the command lines in `/proc`.
 pub fn process_of(site: &Site, machine: u8, role: &str, node: u64) -> Pid {
     let directory = site.path(&format!("m{machine}"));
-    let arguments = [format!("node\0{role}\0--node\0{node}\0"), format!("--machine\0{}\0", directory.display())];
+    let arguments = [
+        format!("node\0{role}\0--node\0{node}\0"),
+        format!("--machine\0{}\0", directory.display()),
+    ];
     let is_node = |entry: &fs::DirEntry| {
         fs::read_to_string(entry.path().join("cmdline"))
             .is_ok_and(|line| arguments.iter().all(|part| line.contains(part)))

@@ -8,13 +8,15 @@ use dfs_client::{Admin, Client, ClientSettings, World};
 ///
 /// A long-lived client would lose its connections, because a waiting test blocks the runtime.
 pub fn ask<T>(cluster: &Cluster, request: impl AsyncFnOnce(Admin<'_>) -> T) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
 
     runtime.block_on(async {
         let world = World::production("test");
         let file = ClusterFile::find(&cluster.path()).expect("a cluster file");
         let identity = file.identity().expect("a certificate");
-        let client = Client::new(&world, identity, file.addresses, ClientSettings::default()).expect("a client");
+        let client = Client::new(&world, identity, file.addresses, ClientSettings::default())
+            .expect("a client");
 
         let reply = request(client.admin()).await;
         client.close().await;

@@ -64,7 +64,10 @@ impl User<'_> {
         assert_eq!(plan, changes);
 
         let second_run = self.run(&format!("sync -v --checksum {arguments}")).succeeds();
-        assert!(second_run.stdout.is_empty() && second_run.stderr.contains("is up to date"), "{second_run:?}");
+        assert!(
+            second_run.stdout.is_empty() && second_run.stderr.contains("is up to date"),
+            "{second_run:?}"
+        );
         changes
     }
 
@@ -77,10 +80,20 @@ impl User<'_> {
         while let Some(directory) = directories.pop() {
             for path in directory.read_dir().unwrap().map(|entry| entry.unwrap().path()) {
                 let metadata = path.symlink_metadata().unwrap();
-                let content = metadata.is_file().then(|| dfs_core::checksum::Digest::of(&fs::read(&path).unwrap()));
-                let description =
-                    (metadata.mode(), metadata.nlink(), metadata.modified().unwrap(), content, path.read_link().ok());
-                descriptions.insert(path.strip_prefix(&root).unwrap().to_owned(), format!("{description:?}"));
+                let content = metadata
+                    .is_file()
+                    .then(|| dfs_core::checksum::Digest::of(&fs::read(&path).unwrap()));
+                let description = (
+                    metadata.mode(),
+                    metadata.nlink(),
+                    metadata.modified().unwrap(),
+                    content,
+                    path.read_link().ok(),
+                );
+                descriptions.insert(
+                    path.strip_prefix(&root).unwrap().to_owned(),
+                    format!("{description:?}"),
+                );
 
                 if metadata.is_dir() {
                     directories.push(path);
@@ -114,6 +127,7 @@ impl User<'_> {
         fs::hard_link(self.path("source/large"), self.path("source/d/large")).unwrap();
         symlink("d", self.path("source/link")).unwrap();
         let pipe = self.path("source/pipe");
-        rustix::fs::mknodat(rustix::fs::CWD, pipe, rustix::fs::FileType::Fifo, 0o640.into(), 0).unwrap();
+        rustix::fs::mknodat(rustix::fs::CWD, pipe, rustix::fs::FileType::Fifo, 0o640.into(), 0)
+            .unwrap();
     }
 }

@@ -5,7 +5,10 @@
 use bytes::Bytes;
 use dfs_client::failure::Failure;
 use dfs_client::local_file::{Links, blocking, to_read};
-use dfs_client::{Client, ClientError, DownloadRequest, FileReader, FileRevision, FileSource, Source, SparseLayout};
+use dfs_client::{
+    Client, ClientError, DownloadRequest, FileReader, FileRevision, FileSource, Source,
+    SparseLayout,
+};
 use dfs_core::id::GroupIndex;
 use dfs_core::limit::{CHUNKS_PER_GROUP, HOLE_BYTES_MIN, HOLES_MAX};
 use dfs_core::range::FileSpan;
@@ -25,35 +28,52 @@ pub struct StoredFile<'a> {
 /// Returns true if the local file at `path` has the same bytes as a stored file.
 ///
 /// Both must have the same type and size. An unreadable local file counts as different.
-pub async fn equals_local(world: &World, stored: StoredFile<'_>, path: &Path) -> Result<bool, Failure> {
+pub async fn equals_local(
+    world: &World,
+    stored: StoredFile<'_>,
+    path: &Path,
+) -> Result<bool, Failure> {
     let StoredFile { client, info } = stored;
     let owned_path = path.to_owned();
 
     if info.attributes.file_type == FileType::Symlink {
-        let Ok(target) = blocking(world, move || owned_path.read_link()).await? else { return Ok(false) };
+        let Ok(target) = blocking(world, move || owned_path.read_link()).await? else {
+            return Ok(false);
+        };
         let content = Cursor::new(target.into_os_string().into_vec());
         return Ok(client.verified_prefix(info, content).await? == info.size);
     }
 
-    let Ok(file) = blocking(world, move || to_read(Links::Refused).open(owned_path)).await? else { return Ok(false) };
+    let Ok(file) = blocking(world, move || to_read(Links::Refused).open(owned_path)).await? else {
+        return Ok(false);
+    };
     let is_verified = client.verified_prefix(info, file).await? == info.size;
     if is_verified || info.extents == 0 {
         return Ok(is_verified);
     }
 
-    // Compare the bytes themselves: an edited file may use parts of chunks, and those parts have no checksums.
-    let Ok(local) = FileSource::open_with(&world.scope, path, to_read(Links::Refused)).await else { return Ok(false) };
+    // Compare the bytes themselves: an edited file may use parts of chunks, and those parts have no
+    // checksums.
+    let Ok(local) = FileSource::open_with(&world.scope, path, to_read(Links::Refused)).await else {
+        return Ok(false);
+    };
     have_same_bytes(local, StoredSource::new(stored)).await
 }
 
 /// Returns true if two files in one cluster use the same chunks.
 ///
-/// Files with different chunks are not compared further, because a copy within a cluster is cheaper than reading them.
-pub async fn share_chunks(client: &Client, one: &FileInfo, other: &FileInfo) -> Result<bool, Failure> {
+/// Files with different chunks are not compared further, because a copy within a cluster is cheaper
+/// than reading them.
+pub async fn share_chunks(
+    client: &Client,
+    one: &FileInfo,
+    other: &FileInfo,
+) -> Result<bool, Failure> {
     if one.blob.is_some() || other.blob.is_some() {
         return Ok(one.blob == other.blob);
     }
-    Ok(client.tree().extents(one.revision()).await? == client.tree().extents(other.revision()).await?)
+    Ok(client.tree().extents(one.revision()).await?
+        == client.tree().extents(other.revision()).await?)
 }
 
 /// Returns true if two files in different clusters have the same bytes and holes.
@@ -73,7 +93,9 @@ pub async fn are_equal(one: StoredFile<'_>, other: StoredFile<'_>) -> Result<boo
     };
 
     let mut next_group = 0;
-    while u64::from(next_group) * u64::from(CHUNKS_PER_GROUP) < chunk_size.chunk_count(one.info.size) {
+    while u64::from(next_group) * u64::from(CHUNKS_PER_GROUP)
+        < chunk_size.chunk_count(one.info.size)
+    {
         let (page, other_page) = tokio::try_join!(
             one.client.tree().locate_page(one.info.inode, blob, GroupIndex(next_group)),
             other.client.tree().locate_page(other.info.inode, other_blob, GroupIndex(next_group)),
@@ -174,7 +196,11 @@ impl Source for StoredSource<'_> {
     async fn read(&mut self, max: usize) -> io::Result<Bytes> {
         let StoredFile { client, info } = self.file;
         let reader = self.reader.get_or_insert_with(|| {
-            client.read_revision(FileRevision::new(info.clone()), self.data.clone(), &DownloadRequest::default())
+            client.read_revision(
+                FileRevision::new(info.clone()),
+                self.data.clone(),
+                &DownloadRequest::default(),
+            )
         });
         Ok(reader.next_up_to(max).await.map_err(io::Error::other)?.unwrap_or_default())
     }

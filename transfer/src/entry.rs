@@ -1,11 +1,14 @@
-//! The files and directories of a tree, described in the same way whether it is local or in a cluster.
+//! The files and directories of a tree, described in the same way whether it is local or in a
+//! cluster.
 
 use crate::local::hard_link::LocalInode;
 use dfs_client::failure::Failure;
 use dfs_core::id::InodeId;
 use dfs_core::name::NameBytes;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, FileMode, FileOwner};
+use dfs_core::wire::metadata::{
+    DirectoryInfo, ExtendedAttributes, FileAttributes, FileInfo, FileMode, FileOwner,
+};
 
 /// A file or directory of a tree.
 #[derive(Clone, Debug)]
@@ -56,7 +59,8 @@ pub enum FileIdentity {
 
 /// The attributes that a transfer copies from the source to the target.
 ///
-/// Absent attributes are neither compared nor changed. An implicit directory, which exists in a cluster only because it contains files, has no attributes.
+/// Absent attributes are neither compared nor changed. An implicit directory, which exists in a
+/// cluster only because it contains files, has no attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
     pub modified: Option<FileTime>,
@@ -94,7 +98,11 @@ impl From<FileInfo> for FileNode {
 impl FileNode {
     /// Returns the attributes that a copy of this file should get.
     pub fn stamp(&self) -> Stamp {
-        let extended = if let Origin::Stored(file) = &self.origin { Some(file.extended.clone()) } else { None };
+        let extended = if let Origin::Stored(file) = &self.origin {
+            Some(file.extended.clone())
+        } else {
+            None
+        };
         Stamp { extended, ..self.attributes.into() }
     }
 

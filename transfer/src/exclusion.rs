@@ -92,7 +92,12 @@ mod tests {
             ("*", b"", false),
         ] {
             let exclusions = Exclusions::new(&[pattern.parse().unwrap()]).unwrap();
-            assert_eq!(exclusions.matches(&path.into()), matches, "{pattern} {:?}", NameBytes::from(path));
+            assert_eq!(
+                exclusions.matches(&path.into()),
+                matches,
+                "{pattern} {:?}",
+                NameBytes::from(path)
+            );
         }
         assert!(["", "/", "[a"].iter().all(|wrong| wrong.parse::<Pattern>().is_err()));
     }

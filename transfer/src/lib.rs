@@ -1,8 +1,8 @@
 //! Copies trees of files: to a cluster, from a cluster, within a cluster, and between two clusters.
 //!
-//! A [`Transfer`] has three stages. `scan` reads trees in the order of their names, with one request per thousand entries.
-//! `plan` decides what to change. `run` carries that out, with the operations of `side` and `update`. An [`Observer`] gets
-//! the results.
+//! A [`Transfer`] has three stages. `scan` reads trees in the order of their names, with one
+//! request per thousand entries. `plan` decides what to change. `run` carries that out, with the
+//! operations of `side` and `update`. An [`Observer`] gets the results.
 //!
 //! Deliberately absent: output, any state between two runs, and changes to the source.
 
@@ -26,7 +26,9 @@ pub use exclusion::Pattern;
 pub use local::directory::create_directories;
 pub use local::part_file::{Kept, PartFile};
 pub use local::special_file::is_at as is_special_file;
-pub use observer::{Event, FileProgress, Observer, Outcome, PathResult, SaveObserver, Transferred, TreeSize};
+pub use observer::{
+    Event, FileProgress, Observer, Outcome, PathResult, SaveObserver, Transferred, TreeSize,
+};
 pub use relay::Relay;
 pub use save::{SaveOptions, Saver, download_file, write_all};
 pub use side::Side;
@@ -65,7 +67,8 @@ pub enum Goal {
     Mirror(Comparison),
     /// The source's files are added to the target.
     ///
-    /// The target is not scanned, so it may be large or contain directories that this user cannot list. Instead, each file is compared with the target's file of the same name.
+    /// The target is not scanned, so it may be large or contain directories that this user cannot
+    /// list. Instead, each file is compared with the target's file of the same name.
     Add {
         /// True if an existing local target directory gets the source directory's attributes.
         sets_root: bool,

@@ -18,12 +18,19 @@ pub fn split_target<T>(arguments: &[T]) -> (&[T], Option<&T>) {
 /// Fails if there are several sources and the target is not a directory.
 ///
 /// The usual cause is a pattern such as `*.jpg` without a target.
-pub fn check_target(sources: usize, target: impl Display, is_directory: bool) -> Result<(), Failure> {
+pub fn check_target(
+    sources: usize,
+    target: impl Display,
+    is_directory: bool,
+) -> Result<(), Failure> {
     if sources == 1 || is_directory {
         return Ok(());
     }
     Err(Failure::new(FailureKind::Usage, format_args!("the target {target} is not a directory"))
-        .hint("with several sources, give a directory as the last argument; end it with / if it is new"))
+        .hint(
+            "with several sources, give a directory as the last argument; end it with / if it is \
+             new",
+        ))
 }
 
 /// Fails if two sources have the same target, where one would replace the other.
@@ -57,6 +64,9 @@ mod tests {
         assert_eq!(check_target(2, "a", false).unwrap_err().kind, FailureKind::Usage);
 
         assert!(check_distinct([1, 2], i32::to_string).is_ok());
-        assert_eq!(check_distinct([1, 2, 1], i32::to_string).unwrap_err().message, "several sources would become 1");
+        assert_eq!(
+            check_distinct([1, 2, 1], i32::to_string).unwrap_err().message,
+            "several sources would become 1"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Refuses a transfer in which one side contains the other. It would copy a tree into itself, or delete its source.
+//! Refuses a transfer in which one side contains the other. It would copy a tree into itself, or
+//! delete its source.
 
 use crate::exclusion::Exclusions;
 use crate::side::Side;
@@ -17,8 +18,9 @@ pub fn check(source: &Side, target: &Side, exclusions: &Exclusions) -> Result<()
     let contains = |outer: &MountSource, inner: &MountSource| {
         outer.cluster == inner.cluster && inner.prefix.starts_with(&outer.prefix)
     };
-    let overlaps_target =
-        |one: &MountSource| target_directories.iter().any(|other| contains(one, other) || contains(other, one));
+    let overlaps_target = |one: &MountSource| {
+        target_directories.iter().any(|other| contains(one, other) || contains(other, one))
+    };
     if !source_directories.iter().any(overlaps_target) {
         return Ok(());
     }
@@ -43,16 +45,20 @@ fn directories(side: &Side, exclusions: &Exclusions) -> Vec<MountSource> {
 
     let is_excluded = |below: &Path| {
         let entry = |path: &Path| NameBytes::concat(&[path.as_os_str().as_bytes(), b"/"]);
-        below.ancestors().any(|path| !path.as_os_str().is_empty() && exclusions.matches(&entry(path)))
+        below
+            .ancestors()
+            .any(|path| !path.as_os_str().is_empty() && exclusions.matches(&entry(path)))
     };
-    let covered_directory =
-        |mount: &MountPoint| match (root.strip_prefix(mount.path()), mount.path().strip_prefix(&root)) {
-            // The root is inside the mount.
-            (Ok(below), _) => mount.source_at(below),
-            // The mount is inside the root.
-            (_, Ok(below)) if !is_excluded(below) => mount.source_at(Path::new("")),
-            _ => None,
-        };
+    let covered_directory = |mount: &MountPoint| match (
+        root.strip_prefix(mount.path()),
+        mount.path().strip_prefix(&root),
+    ) {
+        // The root is inside the mount.
+        (Ok(below), _) => mount.source_at(below),
+        // The mount is inside the root.
+        (_, Ok(below)) if !is_excluded(below) => mount.source_at(Path::new("")),
+        _ => None,
+    };
 
     MountPoint::all().iter().filter_map(covered_directory).collect()
 }
@@ -60,6 +66,8 @@ fn directories(side: &Side, exclusions: &Exclusions) -> Vec<MountSource> {
 /// Resolves the symbolic links in a path whose last components need not exist.
 fn real_path(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let resolve = |ancestor: &Path| Some(ancestor.canonicalize().ok()?.join(path.strip_prefix(ancestor).ok()?));
+    let resolve = |ancestor: &Path| {
+        Some(ancestor.canonicalize().ok()?.join(path.strip_prefix(ancestor).ok()?))
+    };
     path.ancestors().find_map(resolve).unwrap_or_else(|| path.clone())
 }

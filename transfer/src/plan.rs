@@ -1,7 +1,8 @@
 //! Plans the changes that make a target equal to a source. This is a pure state machine.
 //!
-//! The [`Planner`] receives the paths of both trees in bytewise order. It remembers only the directories above the
-//! current path, and a few files. Deliberately absent: disks, networks, and the contents of files.
+//! The [`Planner`] receives the paths of both trees in bytewise order. It remembers only the
+//! directories above the current path, and a few files. Deliberately absent: disks, networks, and
+//! the contents of files.
 
 use crate::entry::{Entry, FileNode, Node, Stamp, parent};
 use dfs_client::failure::{Failure, FailureKind};
@@ -98,7 +99,8 @@ pub struct Planner {
     open: Vec<OpenDirectory>,
     /// A stack of files that only one tree has, and that cannot be planned yet.
     ///
-    /// The other tree may have a directory of the same name, which sorts later: `a` < `a.txt` < `a/`. The scan reaches that position first for the file on top.
+    /// The other tree may have a directory of the same name, which sorts later: `a` < `a.txt` <
+    /// `a/`. The scan reaches that position first for the file on top.
     lone_files: Vec<(NameBytes, LoneFile)>,
     /// The directory below which nothing is compared.
     skipped: Option<NameBytes>,
@@ -135,12 +137,19 @@ enum Fate {
 
 impl Planner {
     pub fn new(rules: Rules) -> Planner {
-        Planner { rules, plan: Plan::default(), open: Vec::new(), lone_files: Vec::new(), skipped: None }
+        Planner {
+            rules,
+            plan: Plan::default(),
+            open: Vec::new(),
+            lone_files: Vec::new(),
+            skipped: None,
+        }
     }
 
     /// Plans the next path: the smaller one at the front of the two queues.
     ///
-    /// A queue may be empty only at the end of its tree. If both are empty, completes the plan and returns false.
+    /// A queue may be empty only at the end of its tree. If both are empty, completes the plan and
+    /// returns false.
     pub fn advance(&mut self, source: &mut VecDeque<Entry>, target: &mut VecDeque<Entry>) -> bool {
         let order = match (source.front(), target.front()) {
             (Some(source), Some(target)) => source.path.cmp(&target.path),
@@ -151,7 +160,9 @@ impl Planner {
         let target_entry = if order.is_ge() { target.pop_front() } else { None };
 
         match (source_entry, target_entry) {
-            (Some(source), target) => self.handle(source.path, Some(source.node), target.map(|target| target.node)),
+            (Some(source), target) => {
+                self.handle(source.path, Some(source.node), target.map(|target| target.node))
+            }
             (None, Some(target)) => self.handle(target.path, None, Some(target.node)),
             (None, None) => {
                 self.move_to(None);
@@ -183,14 +194,17 @@ impl Planner {
                 }
                 self.keep(path);
             }
-            (Some(Node::File(source)), Some(Node::File(target))) => self.compare(path, source, target),
+            (Some(Node::File(source)), Some(Node::File(target))) => {
+                self.compare(path, source, target)
+            }
             (Some(Node::File(source)), _) => self.lone_files.push((path, LoneFile::Source(source))),
             (_, Some(Node::File(target))) => self.lone_files.push((path, LoneFile::Target(target))),
             (Some(Node::Directory(source)), target) => {
                 if let Some(LoneFile::Target(file)) = same_name_file {
                     self.remove_obstacle(path.without_slash().into(), Node::File(file));
                 }
-                let target = if let Some(Node::Directory(stamp)) = target { Some(stamp) } else { None };
+                let target =
+                    if let Some(Node::Directory(stamp)) = target { Some(stamp) } else { None };
                 self.enter(path, source, target);
             }
             (None, Some(Node::Directory(stamp))) => {
@@ -199,7 +213,11 @@ impl Planner {
                     _ if self.rules.deletes => Fate::Surplus,
                     _ => return self.keep(path),
                 };
-                let step = DirectoryStep { path, stamp: Stamp { modified: None, ..stamp }, differs: false };
+                let step = DirectoryStep {
+                    path,
+                    stamp: Stamp { modified: None, ..stamp },
+                    differs: false,
+                };
                 self.open.push(OpenDirectory { step, fate, may_change: false, is_pinned: false });
             }
             (None, None | Some(Node::Vanished(_))) => {}
@@ -221,7 +239,9 @@ impl Planner {
             }
         }
 
-        let contains_path = |directory: &OpenDirectory| path.is_some_and(|path| path.starts_with(&directory.step.path));
+        let contains_path = |directory: &OpenDirectory| {
+            path.is_some_and(|path| path.starts_with(&directory.step.path))
+        };
         while let Some(directory) = self.open.pop_if(|directory| !contains_path(directory)) {
             self.leave(directory);
         }
@@ -238,7 +258,8 @@ impl Planner {
 
         let type_differs = source.attributes.file_type != target.attributes.file_type;
         if type_differs && target.attributes.file_type != FileType::Regular {
-            // Remove the target first: a download replaces neither special files nor links to directories.
+            // Remove the target first: a download replaces neither special files nor links to
+            // directories.
             self.remove_obstacle(path.clone(), Node::File(target));
             return self.create(path, source);
         }
@@ -248,13 +269,14 @@ impl Planner {
         } else if !self.differs(&source.stamp(), &target.stamp()) {
             FileChange::Nothing
         } else if target.links > source.links {
-            // Copy the file, because new attributes would also affect the target's other hard links.
+            // Copy the file, because new attributes would also affect the target's other hard
+            // links.
             FileChange::Copy
         } else {
             FileChange::Attributes
         };
-        let contents_may_differ =
-            self.rules.compares_contents || source.attributes.modified != target.attributes.modified;
+        let contents_may_differ = self.rules.compares_contents
+            || source.attributes.modified != target.attributes.modified;
         let needs_comparison = change != FileChange::Copy && source.size > 0 && contents_may_differ;
 
         // A file with several names needs a step anyway, because its other names are linked to it.
@@ -262,14 +284,24 @@ impl Planner {
             self.plan.unchanged += 1;
         } else {
             self.mark_parent_changed(&path);
-            self.plan.files.push(FileStep { path, source, target: Some(target), needs_comparison, change });
+            self.plan.files.push(FileStep {
+                path,
+                source,
+                target: Some(target),
+                needs_comparison,
+                change,
+            });
         }
     }
 
     /// Returns true if the source has an attribute that the target should have but lacks.
     fn differs(&self, source: &Stamp, target: &Stamp) -> bool {
         let mode = |stamp: &Stamp| {
-            if self.rules.ignores_set_id { stamp.mode.map(FileMode::without_set_id) } else { stamp.mode }
+            if self.rules.ignores_set_id {
+                stamp.mode.map(FileMode::without_set_id)
+            } else {
+                stamp.mode
+            }
         };
         let time_differs = source.modified.is_some() && source.modified != target.modified;
         let mode_differs = source.mode.is_some() && mode(source) != mode(target);
@@ -296,7 +328,8 @@ impl Planner {
 
     /// Enters a directory of the source.
     fn enter(&mut self, path: NameBytes, source: Stamp, target: Option<Stamp>) {
-        // Treat an implicit directory in the target as missing, unless the source's is implicit too. It has no attributes, and would disappear with its last file.
+        // Treat an implicit directory in the target as missing, unless the source's is implicit
+        // too. It has no attributes, and would disappear with its last file.
         let target = target.filter(|target| target.modified.is_some() || source.modified.is_none());
         if target.is_none() {
             self.mark_parent_changed(&path);
@@ -304,23 +337,35 @@ impl Planner {
         }
 
         let differs = target.as_ref().is_some_and(|target| self.differs(&source, target));
-        let stamp = Stamp { mode: source.mode.or(target.as_ref().and_then(|target| target.mode)), ..source };
+        let stamp = Stamp {
+            mode: source.mode.or(target.as_ref().and_then(|target| target.mode)),
+            ..source
+        };
         let step = DirectoryStep { path, stamp, differs };
-        self.open.push(OpenDirectory { step, fate: Fate::Stays, may_change: target.is_none(), is_pinned: false });
+        self.open.push(OpenDirectory {
+            step,
+            fate: Fate::Stays,
+            may_change: target.is_none(),
+            is_pinned: false,
+        });
     }
 
     /// Plans a directory itself, after all of its entries.
     fn leave(&mut self, directory: OpenDirectory) {
         let OpenDirectory { step, fate, may_change, is_pinned } = directory;
         match fate {
-            Fate::Surplus if !is_pinned => return self.remove(step.path, Node::Directory(step.stamp)),
+            Fate::Surplus if !is_pinned => {
+                return self.remove(step.path, Node::Directory(step.stamp));
+            }
             Fate::Replaced(source) if !is_pinned => {
                 self.create(step.path.without_slash().into(), source);
                 return self.remove_obstacle(step.path, Node::Directory(step.stamp));
             }
             Fate::Replaced(_) => {
-                // The directory must stay, so its removable entries are no longer obstacles, only surplus.
-                let entries = self.plan.obstacles.extract_if(.., |entry| entry.path.starts_with(&step.path));
+                // The directory must stay, so its removable entries are no longer obstacles, only
+                // surplus.
+                let entries =
+                    self.plan.obstacles.extract_if(.., |entry| entry.path.starts_with(&step.path));
                 self.plan.surplus.extend(entries);
                 self.refuse(&step.path);
             }
@@ -342,8 +387,9 @@ impl Planner {
             return;
         }
 
-        let is_in_replaced_directory =
-            self.open.iter().any(|open| matches!(open.fate, Fate::Replaced(_)) && path.starts_with(&open.step.path));
+        let is_in_replaced_directory = self.open.iter().any(|open| {
+            matches!(open.fate, Fate::Replaced(_)) && path.starts_with(&open.step.path)
+        });
         if is_in_replaced_directory {
             self.remove_obstacle(path, node);
         } else {
@@ -372,7 +418,10 @@ impl Planner {
         } else {
             "the target has a directory of this name; --delete replaces it"
         };
-        self.plan.failures.push((directory.without_slash().into(), Failure::new(FailureKind::AlreadyExists, reason)));
+        self.plan.failures.push((
+            directory.without_slash().into(),
+            Failure::new(FailureKind::AlreadyExists, reason),
+        ));
     }
 
     /// Records that an entry of the parent directory of `path` may change.

@@ -1,15 +1,18 @@
 //! Copies files from one cluster to another, with all their metadata.
 //!
-//! The headers, the user metadata and the tags of an object are extended attributes, so every copy gets them. An ETag exists
-//! only in a bucket. A copy from one bucket to another keeps the ETag too.
+//! The headers, the user metadata and the tags of an object are extended attributes, so every copy
+//! gets them. An ETag exists only in a bucket. A copy from one bucket to another keeps the ETag
+//! too.
 
 use crate::contents::{StoredFile, StoredSource, read_error};
 use dfs_client::failure::{Failure, of_upload};
-use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, Replace, Resume, UploadRequest};
+use dfs_client::{
+    Client, ClientError, ErrorKind, FileInfo, FileName, InodeId, Replace, Resume, UploadRequest,
+};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    BucketName, BucketRefusal, Digests, EtagPattern, FileTarget, FileType, NewObject, ObjectCondition, ObjectKey,
-    ObjectProperties, OpenObject, PartRange, describes_bytes,
+    BucketName, BucketRefusal, Digests, EtagPattern, FileTarget, FileType, NewObject,
+    ObjectCondition, ObjectKey, ObjectProperties, OpenObject, PartRange, describes_bytes,
 };
 use tokio::sync::Mutex;
 
@@ -46,7 +49,11 @@ impl<'a> Relay<'a> {
     }
 
     /// Copies `file` with its attributes, chunk size and holes to the name in `request`.
-    pub async fn copy(&self, file: &FileInfo, request: UploadRequest<'_>) -> Result<FileInfo, Failure> {
+    pub async fn copy(
+        &self,
+        file: &FileInfo,
+        request: UploadRequest<'_>,
+    ) -> Result<FileInfo, Failure> {
         let name = request.name.clone();
         let request = UploadRequest {
             attributes: file.attributes,
@@ -65,7 +72,11 @@ impl<'a> Relay<'a> {
     }
 
     /// Streams `file` from the source cluster into an upload to the target cluster.
-    async fn upload(&self, file: &FileInfo, request: UploadRequest<'_>) -> Result<FileInfo, ClientError> {
+    async fn upload(
+        &self,
+        file: &FileInfo,
+        request: UploadRequest<'_>,
+    ) -> Result<FileInfo, ClientError> {
         let source = StoredSource::new(StoredFile { client: self.from.client, info: file });
         let to = self.to.client;
 
@@ -75,32 +86,52 @@ impl<'a> Relay<'a> {
             && let digests = self.from.digests(file).await?
             && (digests.is_some() || !file.extended.0.is_empty())
         {
-            let if_none_match = if request.replace == Replace::Never { Some(EtagPattern::Any) } else { None };
+            let if_none_match =
+                if request.replace == Replace::Never { Some(EtagPattern::Any) } else { None };
             let condition = ObjectCondition { if_none_match, ..ObjectCondition::default() };
-            let properties = ObjectProperties { extended: file.extended.clone(), ..ObjectProperties::default() };
-            return to.upload_object(source, request, NewObject { key, condition, digests, properties }).await;
+            let properties =
+                ObjectProperties { extended: file.extended.clone(), ..ObjectProperties::default() };
+            return to
+                .upload_object(source, request, NewObject { key, condition, digests, properties })
+                .await;
         }
 
         let copy = to.upload(source, request).await?;
-        to.tree().set_extended(FileTarget::Inode(copy.inode), &copy.extended, &file.extended).await?;
+        to.tree()
+            .set_extended(FileTarget::Inode(copy.inode), &copy.extended, &file.extended)
+            .await?;
         Ok(copy)
     }
 
     /// Returns true if `target` is an object whose S3 metadata differs from that of `source`.
     ///
-    /// As in S3, the ETag, the headers and the user metadata belong to an object's version, so only a new copy changes them.
-    pub(crate) async fn is_other_object(&self, source: &FileInfo, target: &FileInfo) -> Result<bool, ClientError> {
+    /// As in S3, the ETag, the headers and the user metadata belong to an object's version, so only
+    /// a new copy changes them.
+    pub(crate) async fn is_other_object(
+        &self,
+        source: &FileInfo,
+        target: &FileInfo,
+    ) -> Result<bool, ClientError> {
         if self.to.key(&target.name).await?.is_none() {
             return Ok(false);
         }
 
         let is_immutable = |(name, _): &(&String, &Vec<u8>)| describes_bytes(name);
-        if source.extended.0.iter().filter(is_immutable).ne(target.extended.0.iter().filter(is_immutable)) {
+        if source.extended.0.iter().filter(is_immutable).ne(target
+            .extended
+            .0
+            .iter()
+            .filter(is_immutable))
+        {
             return Ok(true);
         }
 
         let Some(source_digests) = self.from.digests(source).await? else { return Ok(false) };
-        Ok(self.to.digests(target).await?.is_none_or(|target_digests| target_digests.etag != source_digests.etag))
+        Ok(self
+            .to
+            .digests(target)
+            .await?
+            .is_none_or(|target_digests| target_digests.etag != source_digests.etag))
     }
 }
 
@@ -127,11 +158,19 @@ impl RelayEnd<'_> {
     /// Returns the digests of a file in a bucket, if they were computed from its bytes.
     async fn digests(&self, file: &FileInfo) -> Result<Option<Digests>, ClientError> {
         let Some(key) = self.key(&file.name).await? else { return Ok(None) };
-        let request = OpenObject { key, version: None, parts: PartRange { after: 0, limit: 0 }, locates: false };
-        let Some(object) = if_visible(self.client.objects().open(&request).await)? else { return Ok(None) };
+        let request = OpenObject {
+            key,
+            version: None,
+            parts: PartRange { after: 0, limit: 0 },
+            locates: false,
+        };
+        let Some(object) = if_visible(self.client.objects().open(&request).await)? else {
+            return Ok(None);
+        };
 
         // Ignore the digests if the object has changed since `file` was looked up.
-        let is_same_revision = object.file.as_ref().is_some_and(|info| info.revision() == file.revision());
+        let is_same_revision =
+            object.file.as_ref().is_some_and(|info| info.revision() == file.revision());
         if !is_same_revision {
             return Ok(None);
         }

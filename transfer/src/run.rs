@@ -1,6 +1,8 @@
 //! Runs a transfer: scans the trees at the same time, and carries out the plan in batches.
 //!
-//! A failed path is reported and the transfer continues, unless a cluster does not respond. After the first failure, a mirror stops deleting: the file that failed to copy may have been renamed, and then the surplus file is the target's only copy.
+//! A failed path is reported and the transfer continues, unless a cluster does not respond. After
+//! the first failure, a mirror stops deleting: the file that failed to copy may have been renamed,
+//! and then the surplus file is the target's only copy.
 
 use crate::entry::{Entry, FileIdentity, Node, Stamp, parent};
 use crate::exclusion::Exclusions;
@@ -43,7 +45,8 @@ impl<'a> Transfer<'a> {
     /// Runs the transfer. The failure of a single path goes to the observer, not the caller.
     ///
     /// # Errors
-    /// Fails if the source is not a directory, the trees overlap, a cluster does not respond, or a mirror would delete files although its source has none.
+    /// Fails if the source is not a directory, the trees overlap, a cluster does not respond, or a
+    /// mirror would delete files although its source has none.
     #[must_use]
     pub fn run(self) -> LocalBoxFuture<'a, Result<(), Failure>> {
         async move {
@@ -72,7 +75,8 @@ impl<'a> Transfer<'a> {
                 changed: RefCell::default(),
                 missing: RefCell::default(),
             };
-            run.compare(scan_source(), Scan::new(target, Role::Target, roots.target, &exclusions)).await
+            run.compare(scan_source(), Scan::new(target, Role::Target, roots.target, &exclusions))
+                .await
         }
         .boxed_local()
     }
@@ -96,7 +100,8 @@ impl<'a> Transfer<'a> {
     }
 
     fn exclusions(&self) -> Result<Exclusions, Failure> {
-        Exclusions::new(&self.options.exclude).map_err(|error| Failure::new(FailureKind::Usage, error))
+        Exclusions::new(&self.options.exclude)
+            .map_err(|error| Failure::new(FailureKind::Usage, error))
     }
 
     fn scan_source(&self, root: Stamp, exclusions: &Exclusions) -> Scan {
@@ -107,19 +112,29 @@ impl<'a> Transfer<'a> {
     /// Looks up the root directories. Fails if the source does not exist.
     async fn find_roots(&self) -> Result<Roots, Failure> {
         let Transfer { source, target, options, .. } = *self;
-        let find_target = async { if options.is_mirror() { target.find_root().await } else { Ok(None) } };
+        let find_target =
+            async { if options.is_mirror() { target.find_root().await } else { Ok(None) } };
         let (source_root, target_root) = tokio::try_join!(source.find_root(), find_target)?;
         let Some(source_root) = source_root else {
-            let kind = if let Side::Local(_) = source { FailureKind::LocalFile } else { FailureKind::NotFound };
+            let kind = if let Side::Local(_) = source {
+                FailureKind::LocalFile
+            } else {
+                FailureKind::NotFound
+            };
             return Err(Failure::new(kind, format_args!("no such directory: {source}")));
         };
 
         // An existing local directory usually keeps its attributes, and a cluster's root has none.
         let keeps_attributes = match target {
-            Side::Local(local) => options.goal != Goal::Add { sets_root: true } && local.root.exists(),
+            Side::Local(local) => {
+                options.goal != Goal::Add { sets_root: true } && local.root.exists()
+            }
             Side::Cluster(cluster) => cluster.prefix.is_empty(),
         };
-        Ok(Roots { source: if keeps_attributes { Stamp::default() } else { source_root }, target: target_root })
+        Ok(Roots {
+            source: if keeps_attributes { Stamp::default() } else { source_root },
+            target: target_root,
+        })
     }
 }
 
@@ -160,9 +175,12 @@ impl Run<'_> {
         let (mut source, reading_source) = Feed::new(world, source);
         let (mut target, reading_target) = Feed::new(world, target);
 
-        let Comparison { deletes, keeps_newer, compares_contents, .. } = options.comparison().unwrap_or_default();
-        let ignores_set_id = matches!(self.transfer.target, Side::Local(_)) && !options.saving.privileged;
-        let mut planner = Planner::new(Rules { deletes, keeps_newer, compares_contents, ignores_set_id });
+        let Comparison { deletes, keeps_newer, compares_contents, .. } =
+            options.comparison().unwrap_or_default();
+        let ignores_set_id =
+            matches!(self.transfer.target, Side::Local(_)) && !options.saving.privileged;
+        let mut planner =
+            Planner::new(Rules { deletes, keeps_newer, compares_contents, ignores_set_id });
         let steps_max = if options.is_mirror() { STEPS_MAX } else { ADDED_STEPS_MAX };
 
         let planning = async move {
@@ -183,8 +201,16 @@ impl Run<'_> {
 
     /// Carries out one batch of steps.
     async fn perform(&self, plan: Plan) -> Result<(), Failure> {
-        let Plan { failures, vanished, obstacles, new_directories, files, surplus, finished_directories, unchanged } =
-            plan;
+        let Plan {
+            failures,
+            vanished,
+            obstacles,
+            new_directories,
+            files,
+            surplus,
+            finished_directories,
+            unchanged,
+        } = plan;
         let Transfer { source, target, observer, .. } = self.transfer;
 
         observer.report(Event::Unchanged(unchanged));
@@ -197,8 +223,9 @@ impl Run<'_> {
 
         if !surplus.is_empty() && !self.may_delete && !self.has_failed.get() {
             let message = format!("{source} has no files; nothing is deleted from {target}");
-            return Err(Failure::new(FailureKind::Refused, message)
-                .hint("check the path, the patterns and that its disk is mounted, or add --allow-empty"));
+            return Err(Failure::new(FailureKind::Refused, message).hint(
+                "check the path, the patterns and that its disk is mounted, or add --allow-empty",
+            ));
         }
 
         let mut total = self.planned.get();
@@ -216,7 +243,8 @@ impl Run<'_> {
             })
             .await?;
         }
-        run_concurrently(files, self.updates.at_once(), async |step| self.update(step).await).await?;
+        run_concurrently(files, self.updates.at_once(), async |step| self.update(step).await)
+            .await?;
 
         if self.has_failed.get() {
             observer.report(Event::Spared(surplus.len() as u64));
@@ -226,7 +254,8 @@ impl Run<'_> {
 
         // Set directory attributes last, because changing an entry updates its directory's mtime.
         for level in by_depth(finished_directories, |step| &step.path).into_iter().rev() {
-            run_concurrently(level, CHANGES_IN_FLIGHT_MAX, async |step| self.finish(step).await).await?;
+            run_concurrently(level, CHANGES_IN_FLIGHT_MAX, async |step| self.finish(step).await)
+                .await?;
         }
         Ok(())
     }
@@ -281,7 +310,10 @@ impl Run<'_> {
         let progress = self.transfer.observer.begin_file();
         let Transfer { world, source, .. } = self.transfer;
         let result = match self.updates.update(&step, &*progress).await {
-            Err(failure) if failure.kind != FailureKind::Unavailable && source.is_gone(world, &step.path).await => {
+            Err(failure)
+                if failure.kind != FailureKind::Unavailable
+                    && source.is_gone(world, &step.path).await =>
+            {
                 self.vanished(failure).map(|outcome| FileUpdate::new(None, outcome))
             }
             result => result,
@@ -292,7 +324,9 @@ impl Run<'_> {
 
         let target_identity = result.as_ref().ok().and_then(|update| update.identity);
         let id = match (step.source.identity(), target_identity) {
-            (FileIdentity::Stored(inode), _) | (_, Some(FileIdentity::Stored(inode))) => Some(inode),
+            (FileIdentity::Stored(inode), _) | (_, Some(FileIdentity::Stored(inode))) => {
+                Some(inode)
+            }
             _ => None,
         };
 
@@ -315,14 +349,20 @@ impl Run<'_> {
         for siblings in files.chunk_by(|one, other| parent(&one.path) == parent(&other.path)) {
             let path_bytes_max = siblings.iter().map(|entry| entry.path.len()).max().unwrap_or(1);
             let name_bytes_max = self.transfer.target.prefix().len() + path_bytes_max;
-            let files_per_request = (DELETED_NAMES_BYTES / name_bytes_max).clamp(1, DELETED_FILES_MAX);
+            let files_per_request =
+                (DELETED_NAMES_BYTES / name_bytes_max).clamp(1, DELETED_FILES_MAX);
             requests.extend(siblings.chunks(files_per_request));
         }
-        run_concurrently(requests, CHANGES_IN_FLIGHT_MAX, async |siblings| self.remove_siblings(siblings).await)
-            .await?;
+        run_concurrently(requests, CHANGES_IN_FLIGHT_MAX, async |siblings| {
+            self.remove_siblings(siblings).await
+        })
+        .await?;
 
         for level in by_depth(directories, |entry| &entry.path).into_iter().rev() {
-            run_concurrently(level, CHANGES_IN_FLIGHT_MAX, async |entry| self.remove_siblings(&[entry]).await).await?;
+            run_concurrently(level, CHANGES_IN_FLIGHT_MAX, async |entry| {
+                self.remove_siblings(&[entry]).await
+            })
+            .await?;
         }
         Ok(())
     }
@@ -356,7 +396,8 @@ impl Run<'_> {
 
         if (differs || has_changed)
             && self.changes_target()
-            && let Err(failure) = target.stamp(world, &path, FileType::Regular, stamp, options.saving).await
+            && let Err(failure) =
+                target.stamp(world, &path, FileType::Regular, stamp, options.saving).await
         {
             return self.record(&path, Err(failure));
         }
@@ -379,9 +420,13 @@ impl Run<'_> {
     ) -> Result<(), Failure> {
         let changes_parent = match result {
             Ok(transferred) if transferred.outcome != Outcome::Vanished => {
-                matches!(transferred.outcome, Outcome::Copied | Outcome::Linked | Outcome::Created | Outcome::Deleted)
+                matches!(
+                    transferred.outcome,
+                    Outcome::Copied | Outcome::Linked | Outcome::Created | Outcome::Deleted
+                )
             }
-            // Even a failed attempt at a file may have changed the permissions and the mtime of its directory.
+            // Even a failed attempt at a file may have changed the permissions and the mtime of its
+            // directory.
             _ => bytes.is_some(),
         };
         if changes_parent {
@@ -424,7 +469,8 @@ impl Feed {
 
     /// Returns the queue of the next entries, and refills it if it is empty.
     ///
-    /// The queue stays empty only at the end of the tree. A failed scan returns an error, so it never looks complete.
+    /// The queue stays empty only at the end of the tree. A failed scan returns an error, so it
+    /// never looks complete.
     async fn entries(&mut self) -> Result<&mut VecDeque<Entry>, Failure> {
         if self.entries.is_empty() && !self.is_complete {
             self.entries = self.pages.recv().await.ok_or_else(Failure::interrupted)?.into();
@@ -440,7 +486,11 @@ async fn run_concurrently<T>(
     at_once: usize,
     work: impl AsyncFn(T) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    stream::iter(items).map(async |item| work(item).await).buffer_unordered(at_once).try_collect().await
+    stream::iter(items)
+        .map(async |item| work(item).await)
+        .buffer_unordered(at_once)
+        .try_collect()
+        .await
 }
 
 /// Groups steps for directories by their depth, beginning with the root.

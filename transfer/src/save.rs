@@ -21,7 +21,8 @@ use std::sync::Arc;
 pub struct SaveOptions {
     /// Start over and ignore any partial download.
     pub no_resume: bool,
-    /// Do not restore modification times and permissions; new files get the current time and default permissions.
+    /// Do not restore modification times and permissions; new files get the current time and
+    /// default permissions.
     pub no_preserve: bool,
     /// Also restore symbolic links that point outside of the directory.
     pub all_links: bool,
@@ -74,11 +75,19 @@ impl<'a> Saver<'a> {
     }
 
     /// Returns the reason why [`Saver::save`] would skip a file, or `None` if it would not.
-    pub(crate) async fn skips(&self, file: &FileInfo, relative_path: &Path) -> Result<Option<Outcome>, Failure> {
+    pub(crate) async fn skips(
+        &self,
+        file: &FileInfo,
+        relative_path: &Path,
+    ) -> Result<Option<Outcome>, Failure> {
         Ok(match file.attributes.file_type {
             FileType::Symlink if !self.options.all_links => {
                 let target = self.read_link(file).await?;
-                if link::stays_inside(relative_path, &target) { None } else { Some(Outcome::SkippedLink) }
+                if link::stays_inside(relative_path, &target) {
+                    None
+                } else {
+                    Some(Outcome::SkippedLink)
+                }
             }
             FileType::CharacterDevice(_) | FileType::BlockDevice(_) if !self.options.privileged => {
                 Some(Outcome::SkippedDevice)
@@ -120,7 +129,8 @@ impl<'a> Saver<'a> {
     ) -> Result<Transferred, Failure> {
         let outcome = Outcome::Copied;
         if self.options.no_resume || request.range.is_some() {
-            let part = self.with_attributes(file, &request, PartFile::create(out, &self.world.entropy)?);
+            let part =
+                self.with_attributes(file, &request, PartFile::create(out, &self.world.entropy)?);
             download_file(self.world, self.client, file, part, 0, request, progress).await?;
             return Ok(Transferred { outcome, resumed_bytes: 0 });
         }
@@ -137,7 +147,8 @@ impl<'a> Saver<'a> {
         let kept = self.kept.clone();
         let open = move || {
             let part = PartFile::resume(&target, &source, &leftovers, &kept, &entropy)?;
-            let partial_copy = part.written().map_err(|cause| Failure::local_file("read", &target, &cause))?;
+            let partial_copy =
+                part.written().map_err(|cause| Failure::local_file("read", &target, &cause))?;
             Ok::<_, Failure>((part, partial_copy))
         };
         let (part, partial_copy) = blocking(self.world, open).await??;
@@ -152,7 +163,8 @@ impl<'a> Saver<'a> {
             self.observer.resuming(file, resumed_bytes);
         }
 
-        download_file(self.world, self.client, file, part, resumed_bytes, request, progress).await?;
+        download_file(self.world, self.client, file, part, resumed_bytes, request, progress)
+            .await?;
         Ok(Transferred { outcome, resumed_bytes })
     }
 
@@ -160,7 +172,9 @@ impl<'a> Saver<'a> {
     async fn reuse_local_copy(&self, file: &FileInfo, out: &Path) -> Result<bool, Failure> {
         let target = out.to_owned();
         let size = file.size;
-        let Some((copy, local_time)) = blocking(self.world, move || open_of_size(&target, size)).await? else {
+        let Some((copy, local_time)) =
+            blocking(self.world, move || open_of_size(&target, size)).await?
+        else {
             return Ok(false);
         };
         if self.matching_bytes(file, copy).await? != file.size {
@@ -178,7 +192,10 @@ impl<'a> Saver<'a> {
     /// Returns the path that a symbolic link contains.
     async fn read_link(&self, file: &FileInfo) -> Result<PathBuf, Failure> {
         if file.size > link::TARGET_BYTES_MAX {
-            return Err(Failure::new(FailureKind::Refused, "the path in this symbolic link is too long"));
+            return Err(Failure::new(
+                FailureKind::Refused,
+                "the path in this symbolic link is too long",
+            ));
         }
 
         let mut reader = self.client.download(file, &DownloadRequest::default())?;
@@ -190,7 +207,12 @@ impl<'a> Saver<'a> {
     }
 
     /// Restores a symbolic link at `out`. By default, skips a link that leaves the tree.
-    async fn save_link(&self, file: &FileInfo, out: &Path, relative_path: &Path) -> Result<Transferred, Failure> {
+    async fn save_link(
+        &self,
+        file: &FileInfo,
+        out: &Path,
+        relative_path: &Path,
+    ) -> Result<Transferred, Failure> {
         let target = self.read_link(file).await?;
         if !self.options.all_links && !link::stays_inside(relative_path, &target) {
             return Ok(Outcome::SkippedLink.into());
@@ -199,7 +221,9 @@ impl<'a> Saver<'a> {
         let path = out.to_owned();
         let temporary = self.temporary(out);
         let modified = self.options.modified(file.attributes);
-        let result = blocking(self.world, move || link::replace(&path, &temporary, &target, modified)).await?;
+        let result =
+            blocking(self.world, move || link::replace(&path, &temporary, &target, modified))
+                .await?;
         let is_new = result.map_err(|cause| Failure::local_file("write", out, &cause))?;
         Ok(if is_new { Outcome::Copied } else { Outcome::Unchanged }.into())
     }
@@ -212,8 +236,10 @@ impl<'a> Saver<'a> {
         let mode = self.options.mode(file.attributes.mode).unwrap_or_else(new_file_mode);
         let modified = self.options.modified(file.attributes);
 
-        let result =
-            blocking(self.world, move || special_file::replace(&path, &temporary, file_type, mode, modified)).await?;
+        let result = blocking(self.world, move || {
+            special_file::replace(&path, &temporary, file_type, mode, modified)
+        })
+        .await?;
         let is_new = result.map_err(|cause| Failure::local_file("create", out, &cause))?;
         Ok(if is_new { Outcome::Copied } else { Outcome::Unchanged }.into())
     }
@@ -224,9 +250,15 @@ impl<'a> Saver<'a> {
     }
 
     /// Gives `part` the attributes of `file` that the options preserve.
-    fn with_attributes(&self, file: &FileInfo, request: &DownloadRequest, mut part: PartFile) -> PartFile {
+    fn with_attributes(
+        &self,
+        file: &FileInfo,
+        request: &DownloadRequest,
+        mut part: PartFile,
+    ) -> PartFile {
         // A byte range is not a full copy, so it does not get the file's modification time.
-        let modified = if request.range.is_none() { self.options.modified(file.attributes) } else { None };
+        let modified =
+            if request.range.is_none() { self.options.modified(file.attributes) } else { None };
         part.set_attributes(modified, self.options.mode(file.attributes.mode));
         if self.options.privileged {
             part.allow_set_id();
@@ -243,8 +275,14 @@ impl<'a> Saver<'a> {
 
     /// Makes `path` a hard link to the local file `first`.
     ///
-    /// Returns `None` if `path` must be saved as a separate file, for example because the local file system has no hard links.
-    pub(crate) async fn link(&self, first: &Path, path: &Path, relative_path: &Path) -> Option<Outcome> {
+    /// Returns `None` if `path` must be saved as a separate file, for example because the local
+    /// file system has no hard links.
+    pub(crate) async fn link(
+        &self,
+        first: &Path,
+        path: &Path,
+        relative_path: &Path,
+    ) -> Option<Outcome> {
         let first = first.to_owned();
         let temporary = self.temporary(path);
         let path = path.to_owned();
@@ -253,7 +291,11 @@ impl<'a> Saver<'a> {
 
         let link = move || {
             // Check a symbolic link again: from this directory, its target may be outside the tree.
-            if !all_links && first.read_link().is_ok_and(|target| !link::stays_inside(&relative_path, &target)) {
+            if !all_links
+                && first
+                    .read_link()
+                    .is_ok_and(|target| !link::stays_inside(&relative_path, &target))
+            {
                 return None;
             }
             hard_link::replace(&path, &temporary, &first).ok()
@@ -294,7 +336,8 @@ async fn write_sparse(
     while reader.remaining() > 0 {
         // Each iteration writes either a hole or a piece of data.
         let hole_bytes = reader.skip_hole().await?;
-        let bytes = if hole_bytes == 0 { reader.next().await?.unwrap_or_default() } else { Bytes::new() };
+        let bytes =
+            if hole_bytes == 0 { reader.next().await?.unwrap_or_default() } else { Bytes::new() };
         let length = hole_bytes + bytes.len() as u64;
 
         let write = move || {
@@ -329,7 +372,10 @@ fn open_of_size(path: &Path, size: u64) -> Option<(File, FileTime)> {
 /// Sets a file's modification time to `to`, if it still is `from`.
 fn change_modified(path: &Path, from: FileTime, to: FileTime) {
     if let Ok(file) = File::open(path)
-        && file.metadata().and_then(|metadata| metadata.modified()).is_ok_and(|time| FileTime::from(time) == from)
+        && file
+            .metadata()
+            .and_then(|metadata| metadata.modified())
+            .is_ok_and(|time| FileTime::from(time) == from)
     {
         set_modified(&file, to);
     }

@@ -1,7 +1,9 @@
-//! Lists a tree in the bytewise order of its paths: the root first, and each directory right before its entries.
+//! Lists a tree in the bytewise order of its paths: the root first, and each directory right before
+//! its entries.
 //!
-//! A scan of a cluster holds one page in memory. A local scan holds the entries of one directory per level, because it
-//! has to sort them. It follows symbolic links below the root only if its role says so.
+//! A scan of a cluster holds one page in memory. A local scan holds the entries of one directory
+//! per level, because it has to sort them. It follows symbolic links below the root only if its
+//! role says so.
 
 use crate::entry::{Entry, FileNode, Node, Origin, Stamp};
 use crate::exclusion::Exclusions;
@@ -55,9 +57,12 @@ impl Scan {
         let exclusions = exclusions.clone();
 
         match side {
-            Side::Local(local) => {
-                Scan::Local(Some(LocalScan { root: local.root.clone(), role, exclusions, pending: root }))
-            }
+            Side::Local(local) => Scan::Local(Some(LocalScan {
+                root: local.root.clone(),
+                role,
+                exclusions,
+                pending: root,
+            })),
             Side::Cluster(cluster) => {
                 let tree = ListedTree::new(cluster.prefix.clone(), exclusions, root);
                 Scan::Cluster(cluster.tree.list(&cluster.prefix), tree)
@@ -72,7 +77,8 @@ impl Scan {
             Scan::Local(slot) => {
                 let mut scan = slot.take().expect("a scan that has failed is not used again");
                 let (entries, scan) =
-                    blocking(world, move || (scan.by_ref().take(LIST_PAGE_MAX).collect(), scan)).await?;
+                    blocking(world, move || (scan.by_ref().take(LIST_PAGE_MAX).collect(), scan))
+                        .await?;
                 *slot = Some(scan);
                 Ok(entries)
             }
@@ -102,7 +108,13 @@ pub struct ListedTree {
 
 impl ListedTree {
     fn new(prefix: NameBytes, exclusions: Exclusions, entries: Vec<Entry>) -> ListedTree {
-        ListedTree { prefix, exclusions, last_path: NameBytes::default(), is_last_skipped: false, entries }
+        ListedTree {
+            prefix,
+            exclusions,
+            last_path: NameBytes::default(),
+            is_last_skipped: false,
+            entries,
+        }
     }
 
     /// Adds a listed name, after the implicit directories above it.
@@ -111,18 +123,22 @@ impl ListedTree {
             ListedName::Entry(entry) => entry.text(),
             ListedName::TooLong(name) => name.clone(),
         };
-        let path =
-            text.strip_prefix(&*self.prefix).ok_or(ClientError::InvalidReply("a listed name lacks the prefix"))?;
+        let path = text
+            .strip_prefix(&*self.prefix)
+            .ok_or(ClientError::InvalidReply("a listed name lacks the prefix"))?;
 
         // Add the ancestors that this path does not share with the previous one.
-        let common_length = path.iter().zip(self.last_path.iter()).take_while(|(one, other)| one == other).count();
+        let common_length =
+            path.iter().zip(self.last_path.iter()).take_while(|(one, other)| one == other).count();
         for end in (common_length + 1..path.len()).filter(|end| path[end - 1] == b'/') {
             self.push(&path[..end], Node::Directory(Stamp::default()));
         }
 
         match item {
             ListedName::Entry(ListEntry::Directory(_)) if path.is_empty() => {}
-            ListedName::Entry(ListEntry::Directory(directory)) => self.push(path, Node::Directory(directory.into())),
+            ListedName::Entry(ListEntry::Directory(directory)) => {
+                self.push(path, Node::Directory(directory.into()))
+            }
             ListedName::Entry(ListEntry::File(file)) => self.push(path, Node::File(file.into())),
             ListedName::TooLong(_) => {
                 self.push(path, Node::Unreadable(ClientError::Refused(Refusal::NameTooLong).into()))
@@ -164,21 +180,28 @@ impl LocalScan {
             let child = child?;
             let name = child.file_name();
             let metadata = child.metadata();
-            let has_vanished = metadata.as_ref().is_err_and(|cause| cause.kind() == io::ErrorKind::NotFound);
-            let is_unfinished_source = self.role != Role::Target && is_unfinished(&name.to_string_lossy());
+            let has_vanished =
+                metadata.as_ref().is_err_and(|cause| cause.kind() == io::ErrorKind::NotFound);
+            let is_unfinished_source =
+                self.role != Role::Target && is_unfinished(&name.to_string_lossy());
             if has_vanished || is_unfinished_source {
                 continue;
             }
 
             let is_link = metadata.as_ref().is_ok_and(Metadata::is_symlink);
-            let is_followed = is_link && matches!(self.role, Role::Source { links: Links::Followed, .. });
+            let is_followed =
+                is_link && matches!(self.role, Role::Source { links: Links::Followed, .. });
             let metadata = if is_followed { self.follow(&child.path()) } else { metadata };
             let is_directory = match &metadata {
                 Ok(metadata) => metadata.is_dir(),
                 Err(_) => child.file_type()?.is_dir(),
             };
 
-            let path = NameBytes::concat(&[directory, name.as_bytes(), if is_directory { b"/" } else { b"" }]);
+            let path = NameBytes::concat(&[
+                directory,
+                name.as_bytes(),
+                if is_directory { b"/" } else { b"" },
+            ]);
             let node = match (metadata, self.check_name(&path)) {
                 _ if self.exclusions.matches(&path) => Node::Excluded,
                 (_, Err(error)) => Node::Unreadable(Failure::new(FailureKind::LocalFile, error)),
@@ -199,9 +222,12 @@ impl LocalScan {
         let target = link.metadata()?;
 
         let is_target = |path: &Path| {
-            path.metadata().is_ok_and(|metadata| metadata.dev() == target.dev() && metadata.ino() == target.ino())
+            path.metadata().is_ok_and(|metadata| {
+                metadata.dev() == target.dev() && metadata.ino() == target.ino()
+            })
         };
-        let mut ancestors = link.ancestors().skip(1).take_while(|ancestor| ancestor.starts_with(&self.root));
+        let mut ancestors =
+            link.ancestors().skip(1).take_while(|ancestor| ancestor.starts_with(&self.root));
         if target.is_dir() && ancestors.any(is_target) {
             return Err(io::Error::other("it is a symbolic link to a directory above it"));
         }
@@ -210,15 +236,19 @@ impl LocalScan {
 
     /// Returns the failure for an unreadable path.
     ///
-    /// A target's message includes the full path. Results show only the relative path, which users would take for a path in the source.
+    /// A target's message includes the full path. Results show only the relative path, which users
+    /// would take for a path in the source.
     fn unreadable(&self, path: &NameBytes, cause: &io::Error) -> Failure {
         match self.role {
-            Role::Source { .. } => {
-                Failure::new(FailureKind::LocalFile, format_args!("cannot read it: {}", plain(cause)))
-            }
-            Role::Target => {
-                Failure::local_file("read", &self.root.join(OsStr::from_bytes(path.without_slash())), cause)
-            }
+            Role::Source { .. } => Failure::new(
+                FailureKind::LocalFile,
+                format_args!("cannot read it: {}", plain(cause)),
+            ),
+            Role::Target => Failure::local_file(
+                "read",
+                &self.root.join(OsStr::from_bytes(path.without_slash())),
+                cause,
+            ),
         }
     }
 
@@ -240,7 +270,8 @@ impl Iterator for LocalScan {
                 Err(cause) => {
                     let is_gone = cause.kind() == io::ErrorKind::NotFound && !entry.path.is_empty();
                     let failure = self.unreadable(&entry.path, &cause);
-                    entry.node = if is_gone { Node::Vanished(failure) } else { Node::Unreadable(failure) };
+                    entry.node =
+                        if is_gone { Node::Vanished(failure) } else { Node::Unreadable(failure) };
                 }
             }
         }
@@ -283,7 +314,9 @@ mod tests {
 
     /// Joins the paths of `entries`, and marks excluded ones with `!`.
     fn shown(entries: impl IntoIterator<Item = Entry>) -> String {
-        let word = |entry: Entry| format!("{}{}", entry.path, if let Node::Excluded = entry.node { "!" } else { "" });
+        let word = |entry: Entry| {
+            format!("{}{}", entry.path, if let Node::Excluded = entry.node { "!" } else { "" })
+        };
         entries.into_iter().map(word).collect::<Vec<_>>().join(" ")
     }
 
@@ -292,7 +325,8 @@ mod tests {
         let (exclusions, root) = start();
         let mut tree = ListedTree::new("top/".into(), exclusions, root);
         for name in FILES {
-            tree.add(ListedName::Entry(ListEntry::File(file_info(&format!("top/{name}"), 1)))).unwrap();
+            tree.add(ListedName::Entry(ListEntry::File(file_info(&format!("top/{name}"), 1))))
+                .unwrap();
         }
 
         assert_eq!(shown(tree.entries), ENTRIES);
@@ -324,9 +358,13 @@ mod tests {
         let (exclusions, pending) = start();
         let role = Role::Source { prefix: prefix.into(), links };
         let word = |Entry { path, node }| match node {
-            Node::File(file) if file.attributes.file_type == FileType::Regular => format!("{path} {}", file.links),
+            Node::File(file) if file.attributes.file_type == FileType::Regular => {
+                format!("{path} {}", file.links)
+            }
             Node::File(file) => format!("{path} {:?}", file.attributes.file_type),
-            Node::Unreadable(failure) => format!("{path}: {}", failure.message.rsplit(": ").next().unwrap()),
+            Node::Unreadable(failure) => {
+                format!("{path}: {}", failure.message.rsplit(": ").next().unwrap())
+            }
             _ => path.to_string(),
         };
 
@@ -339,7 +377,8 @@ mod tests {
         let root = directory.path();
         std::fs::create_dir_all(root.join("a/b")).unwrap();
         std::fs::write(root.join("a/b/one"), "x").unwrap();
-        std::fs::hard_link(root.join("a/b/one"), root.join(OsStr::from_bytes(b"bad\xff\n"))).unwrap();
+        std::fs::hard_link(root.join("a/b/one"), root.join(OsStr::from_bytes(b"bad\xff\n")))
+            .unwrap();
         for (target, link) in [("..", "a/loop"), ("a/b", "c"), ("a/b/one", "d"), ("none", "e")] {
             std::os::unix::fs::symlink(target, root.join(link)).unwrap();
         }
@@ -351,8 +390,8 @@ mod tests {
         );
         assert_eq!(
             scan(root, "p/", Links::Followed).join(", "),
-            "a/, a/b/, a/b/one 2, a/loop: it is a symbolic link to a directory above it, bad\\xff\\x0a 2, c/, c/one 2, \
-             d 1, e: no such file or directory, s Socket"
+            "a/, a/b/, a/b/one 2, a/loop: it is a symbolic link to a directory above it, \
+             bad\\xff\\x0a 2, c/, c/one 2, d 1, e: no such file or directory, s Socket"
         );
     }
 
@@ -361,7 +400,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(directory.path().join("d/d/d/d")).unwrap();
         let entries = scan(directory.path(), &"p/".repeat(510), Links::Refused);
-        assert!(entries.len() == 3 && entries[2].ends_with("more than 512 components"), "{entries:?}");
+        assert!(
+            entries.len() == 3 && entries[2].ends_with("more than 512 components"),
+            "{entries:?}"
+        );
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! One side of a transfer, with the operations that involve only that side.
 //!
-//! Paths have the form of [`Entry::path`]. No change follows a symbolic link below the root of a local target.
+//! Paths have the form of [`Entry::path`]. No change follows a symbolic link below the root of a
+//! local target.
 
 use crate::entry::{Entry, FileIdentity, Node, Stamp, parent};
 use crate::local::directory::{NEW_DIRECTORY_MODE, create_directories, open_below};
@@ -64,7 +65,12 @@ impl Side {
     ///
     /// Messages refer to it as `display_name`.
     #[must_use]
-    pub fn cluster(world: &World, client: Client, name: Option<FileName>, display_name: String) -> Side {
+    pub fn cluster(
+        world: &World,
+        client: Client,
+        name: Option<FileName>,
+        display_name: String,
+    ) -> Side {
         let tree = client.tree().in_operation(OperationId(world.entropy.number()));
         let prefix = name.as_ref().map(FileName::prefix).unwrap_or_default();
         Side::Cluster(Box::new(ClusterSide { client, tree, prefix, name, display_name }))
@@ -79,7 +85,11 @@ impl Side {
 
     /// Returns the prefix that turns an entry's path into a full name. Empty if local.
     pub(crate) fn prefix(&self) -> NameBytes {
-        if let Side::Cluster(cluster) = self { cluster.prefix.clone() } else { NameBytes::default() }
+        if let Side::Cluster(cluster) = self {
+            cluster.prefix.clone()
+        } else {
+            NameBytes::default()
+        }
     }
 
     /// Returns the root's attributes, or `None` if the root does not exist.
@@ -87,22 +97,26 @@ impl Side {
     /// Fails if the root is a file or cannot be read.
     pub(crate) async fn find_root(&self) -> Result<Option<Stamp>, Failure> {
         let not_a_directory = |kind| {
-            Failure::new(kind, format_args!("{self} is not a directory")).hint("copy single files with `dfs-cli copy`")
+            Failure::new(kind, format_args!("{self} is not a directory"))
+                .hint("copy single files with `dfs-cli copy`")
         };
 
         match self {
-            Side::Local(LocalSide { root }) => match root.read_dir().and_then(|_| attributes(&root.metadata()?)) {
-                Ok(attributes) => Ok(Some(attributes.into())),
-                Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
-                Err(cause) if cause.kind() == io::ErrorKind::NotADirectory => {
-                    Err(not_a_directory(FailureKind::LocalFile))
+            Side::Local(LocalSide { root }) => {
+                match root.read_dir().and_then(|_| attributes(&root.metadata()?)) {
+                    Ok(attributes) => Ok(Some(attributes.into())),
+                    Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
+                    Err(cause) if cause.kind() == io::ErrorKind::NotADirectory => {
+                        Err(not_a_directory(FailureKind::LocalFile))
+                    }
+                    Err(cause) => Err(Failure::local_file("read", root, &cause)),
                 }
-                Err(cause) => Err(Failure::local_file("read", root, &cause)),
-            },
+            }
             Side::Cluster(cluster) => {
                 let ClusterSide { client, name, .. } = &**cluster;
                 let Some(name) = name.clone() else {
-                    // The cluster's root always exists. Send a request anyway, so that the client learns the cluster's id.
+                    // The cluster's root always exists. Send a request anyway, so that the client
+                    // learns the cluster's id.
                     client.admin().who_leads().await?;
                     return Ok(Some(Stamp::default()));
                 };
@@ -121,7 +135,9 @@ impl Side {
     /// [`Side::find_root`] must have succeeded for both.
     pub(crate) fn shares_cluster_with(&self, other: &Side) -> bool {
         match (self, other) {
-            (Side::Cluster(one), Side::Cluster(other)) => one.client.cluster_id() == other.client.cluster_id(),
+            (Side::Cluster(one), Side::Cluster(other)) => {
+                one.client.cluster_id() == other.client.cluster_id()
+            }
             _ => false,
         }
     }
@@ -143,7 +159,8 @@ impl Side {
             Side::Cluster(cluster) => {
                 let name = cluster.name(path)?;
                 let modified = stamp.modified.unwrap_or(world.wall_clock.now().into());
-                let attributes = FileAttributes { mode: stamp.mode, owner: stamp.owner, ..modified.into() };
+                let attributes =
+                    FileAttributes { mode: stamp.mode, owner: stamp.owner, ..modified.into() };
                 let result = cluster.tree.make_directory(name.clone(), attributes).await;
                 result.map(drop).map_err(|error| of_directory(error, &name))
             }
@@ -152,8 +169,15 @@ impl Side {
 
     /// Prepares the parent directory of a local entry, so that the entry can be created.
     ///
-    /// A mirror makes the parent writable, and restores its permissions later. Other transfers do not know which permissions to restore, so they only create missing parents. Fails if the path passes through a symbolic link below the root.
-    pub(crate) async fn prepare(&self, world: &World, path: &NameBytes, is_mirror: bool) -> Result<(), Failure> {
+    /// A mirror makes the parent writable, and restores its permissions later. Other transfers do
+    /// not know which permissions to restore, so they only create missing parents. Fails if the
+    /// path passes through a symbolic link below the root.
+    pub(crate) async fn prepare(
+        &self,
+        world: &World,
+        path: &NameBytes,
+        is_mirror: bool,
+    ) -> Result<(), Failure> {
         let Side::Local(local) = self else { return Ok(()) };
 
         let local = local.clone();
@@ -162,7 +186,11 @@ impl Side {
             if is_mirror {
                 local.prepare(&path).map(drop)
             } else {
-                create_directories(&local.root, Path::new(OsStr::from_bytes(parent(&path))), NEW_DIRECTORY_MODE)
+                create_directories(
+                    &local.root,
+                    Path::new(OsStr::from_bytes(parent(&path))),
+                    NEW_DIRECTORY_MODE,
+                )
             }
         };
         blocking(world, prepare).await?
@@ -186,19 +214,24 @@ impl Side {
             Side::Local(local) => {
                 let local = local.clone();
                 let path = path.clone();
-                blocking(world, move || local.stamp(&path, file_type, &stamp, saving.privileged)).await?
+                blocking(world, move || local.stamp(&path, file_type, &stamp, saving.privileged))
+                    .await?
             }
             Side::Cluster(cluster) => {
                 let Stamp { modified, mode, owner, extended } = stamp;
-                let change = AttributeChange { modified, mode, owner, ..AttributeChange::default() };
-                let (inode, old_extended) = match cluster.tree.set_attributes(cluster.name(path)?, change, None).await?
-                {
-                    ListEntry::File(file) => (file.inode, file.extended),
-                    ListEntry::Directory(directory) => (directory.inode, directory.extended),
-                };
+                let change =
+                    AttributeChange { modified, mode, owner, ..AttributeChange::default() };
+                let (inode, old_extended) =
+                    match cluster.tree.set_attributes(cluster.name(path)?, change, None).await? {
+                        ListEntry::File(file) => (file.inode, file.extended),
+                        ListEntry::Directory(directory) => (directory.inode, directory.extended),
+                    };
 
                 let Some(new_extended) = extended else { return Ok(()) };
-                Ok(cluster.tree.set_extended(FileTarget::Inode(inode), &old_extended, &new_extended).await?)
+                Ok(cluster
+                    .tree
+                    .set_extended(FileTarget::Inode(inode), &old_extended, &new_extended)
+                    .await?)
             }
         }
     }
@@ -208,8 +241,10 @@ impl Side {
         match self {
             Side::Local(local) => {
                 let path = local.path(path);
-                let is_gone =
-                    move || path.symlink_metadata().is_err_and(|cause| cause.kind() == io::ErrorKind::NotFound);
+                let is_gone = move || {
+                    path.symlink_metadata()
+                        .is_err_and(|cause| cause.kind() == io::ErrorKind::NotFound)
+                };
                 blocking(world, is_gone).await == Ok(true)
             }
             Side::Cluster(cluster) => match cluster.name(path) {
@@ -222,7 +257,11 @@ impl Side {
     /// Removes files of one directory, or one empty directory.
     ///
     /// Returns a result for each entry: true if it was removed, false if it was already gone.
-    pub(crate) async fn remove(&self, world: &World, entries: &[Entry]) -> Vec<Result<bool, Failure>> {
+    pub(crate) async fn remove(
+        &self,
+        world: &World,
+        entries: &[Entry],
+    ) -> Vec<Result<bool, Failure>> {
         let results = match self {
             Side::Local(local) => {
                 let local = local.clone();
@@ -266,7 +305,8 @@ impl ClusterSide {
                 };
             };
 
-            let expected = if let FileIdentity::Stored(inode) = file.identity() { Some(inode) } else { None };
+            let expected =
+                if let FileIdentity::Stored(inode) = file.identity() { Some(inode) } else { None };
             files.push(DeleteFile { path: name.into(), expected });
         }
 
@@ -282,7 +322,8 @@ impl LocalSide {
 
     /// Opens an entry's parent directory, and makes it writable.
     ///
-    /// The transfer restores the permissions when it finishes the directory. Fails if the path passes through a symbolic link.
+    /// The transfer restores the permissions when it finishes the directory. Fails if the path
+    /// passes through a symbolic link.
     pub fn prepare(&self, path: &NameBytes) -> Result<File, Failure> {
         self.open_parent(path).inspect(make_writable)
     }
@@ -290,16 +331,23 @@ impl LocalSide {
     /// Opens an entry's parent directory, without following symbolic links below the root.
     fn open_parent(&self, path: &NameBytes) -> Result<File, Failure> {
         let parent_path = Path::new(OsStr::from_bytes(parent(path)));
-        let to_failure = |cause| Failure::local_file("open directory", &self.root.join(parent_path), &cause);
+        let to_failure =
+            |cause| Failure::local_file("open directory", &self.root.join(parent_path), &cause);
         open_below(&self.root, parent_path).map_err(to_failure)
     }
 
     /// Creates a directory that its owner can write to. It gets its final mode later.
-    fn make_directory(&self, path: &NameBytes, stamp: &Stamp, saving: SaveOptions) -> Result<(), Failure> {
+    fn make_directory(
+        &self,
+        path: &NameBytes,
+        stamp: &Stamp,
+        saving: SaveOptions,
+    ) -> Result<(), Failure> {
         let mode = saving.mode(stamp.mode).map_or(NEW_DIRECTORY_MODE, u32::from);
         create_directories(&self.root, relative(path), mode | OWNER_ALL)?;
 
-        // Make the directory writable: an earlier run may have restored permissions that forbid creating files.
+        // Make the directory writable: an earlier run may have restored permissions that forbid
+        // creating files.
         if !path.is_empty()
             && stamp.modified.is_some()
             && let Ok(directory) = open_below(&self.root, relative(path))
@@ -310,20 +358,32 @@ impl LocalSide {
     }
 
     /// Sets an entry's mode and mtime, as far as permissions and the file system allow.
-    fn stamp(&self, path: &NameBytes, file_type: FileType, stamp: &Stamp, is_privileged: bool) -> Result<(), Failure> {
+    fn stamp(
+        &self,
+        path: &NameBytes,
+        file_type: FileType,
+        stamp: &Stamp,
+        is_privileged: bool,
+    ) -> Result<(), Failure> {
         // Fail if the path passes through a symbolic link.
         self.open_parent(path)?;
 
         // The root itself may be a symbolic link. Its path ends with a slash, so it is followed.
         let path = self.path(path);
-        let metadata = path.symlink_metadata().map_err(|cause| Failure::local_file("change", &path, &cause))?;
+        let metadata = path
+            .symlink_metadata()
+            .map_err(|cause| Failure::local_file("change", &path, &cause))?;
 
         if let Some(mode) = stamp.mode
             && file_type != FileType::Symlink
         {
             // Keep a directory's set-group-ID bit, so that new entries still inherit its group.
             let group_bit = if metadata.is_dir() { metadata.mode() & SET_GROUP_ID } else { 0 };
-            let mode = if is_privileged { mode } else { (u32::from(mode.without_set_id()) | group_bit).into() };
+            let mode = if is_privileged {
+                mode
+            } else {
+                (u32::from(mode.without_set_id()) | group_bit).into()
+            };
             let _ = set_mode(&path, file_type, mode);
         }
         if let Some(modified) = stamp.modified {
@@ -348,7 +408,8 @@ impl LocalSide {
         };
         let results = paths.iter().map(remove).collect();
 
-        sync(&directory).map_err(|cause| Failure::local_file("delete", &self.path(first), &cause))?;
+        sync(&directory)
+            .map_err(|cause| Failure::local_file("delete", &self.path(first), &cause))?;
         Ok(results)
     }
 }
@@ -384,12 +445,14 @@ mod tests {
         std::os::unix::fs::symlink(outside.path(), root.path().join("link")).unwrap();
 
         let state = || {
-            [outside.path(), &file]
-                .map(|path| path.metadata().map(|metadata| (metadata.mode(), metadata.mtime())).unwrap())
+            [outside.path(), &file].map(|path| {
+                path.metadata().map(|metadata| (metadata.mode(), metadata.mtime())).unwrap()
+            })
         };
         let side = LocalSide { root: root.path().into() };
         let before = state();
-        let stamp = &Stamp { modified: Some(FileTime(7)), mode: Some(0o711.into()), ..Stamp::default() };
+        let stamp =
+            &Stamp { modified: Some(FileTime(7)), mode: Some(0o711.into()), ..Stamp::default() };
 
         side.prepare(&"link/new".into()).unwrap_err();
         side.make_directory(&"link/new/".into(), stamp, SaveOptions::default()).unwrap_err();

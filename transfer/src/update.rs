@@ -1,4 +1,5 @@
-//! Brings one file of the target up to date: compares it, copies it, links it, or sets its attributes.
+//! Brings one file of the target up to date: compares it, copies it, links it, or sets its
+//! attributes.
 //!
 //! A file with several names is transferred once, and its other names become hard links.
 
@@ -67,14 +68,23 @@ impl<'a> FileUpdates<'a> {
                 let saver = Saver::new(world, &from.client, options.saving, kept, observer);
                 Route::Download { from, to, saver, memory: TransferMemory::default() }
             }
-            (Side::Cluster(_), Side::Cluster(to)) if source.shares_cluster_with(target) => Route::WithinCluster(to),
+            (Side::Cluster(_), Side::Cluster(to)) if source.shares_cluster_with(target) => {
+                Route::WithinCluster(to)
+            }
             (Side::Cluster(from), Side::Cluster(to)) => {
                 Route::BetweenClusters { from, to, relay: Relay::new(&from.client, &to.client) }
             }
-            (Side::Local(_), Side::Local(_)) => unreachable!("a transfer refuses two local directories"),
+            (Side::Local(_), Side::Local(_)) => {
+                unreachable!("a transfer refuses two local directories")
+            }
         };
 
-        FileUpdates { transfer, route, upload_memory: UploadMemory::default(), hard_links: HardLinks::default() }
+        FileUpdates {
+            transfer,
+            route,
+            upload_memory: UploadMemory::default(),
+            hard_links: HardLinks::default(),
+        }
     }
 
     /// Returns how many files to update at once.
@@ -83,11 +93,18 @@ impl<'a> FileUpdates<'a> {
     }
 
     /// Carries out a step. A dry run only determines what the outcome would be.
-    pub async fn update(&self, step: &FileStep, progress: &dyn Progress) -> Result<FileUpdate, Failure> {
+    pub async fn update(
+        &self,
+        step: &FileStep,
+        progress: &dyn Progress,
+    ) -> Result<FileUpdate, Failure> {
         let FileStep { path, source, .. } = step;
-        if let (Goal::Verify, Route::Download { from, memory, .. }) = (self.transfer.options.goal, &self.route) {
+        if let (Goal::Verify, Route::Download { from, memory, .. }) =
+            (self.transfer.options.goal, &self.route)
+        {
             let reader = from.client.download(stored(source), &self.download_request(memory))?;
-            write_all(self.transfer.world, reader, std::io::sink(), progress, Failure::output).await?;
+            write_all(self.transfer.world, reader, std::io::sink(), progress, Failure::output)
+                .await?;
             return Ok(FileUpdate::new(None, Outcome::Verified));
         }
 
@@ -104,8 +121,10 @@ impl<'a> FileUpdates<'a> {
         let update = result?;
 
         // Remember the file, so that the source's other names can be linked to it.
-        let is_up_to_date =
-            matches!(update.transferred.outcome, Outcome::Copied | Outcome::Updated | Outcome::Unchanged);
+        let is_up_to_date = matches!(
+            update.transferred.outcome,
+            Outcome::Copied | Outcome::Updated | Outcome::Unchanged
+        );
         if is_up_to_date && self.is_still_linked(step).await? {
             first_name.set(Placed { path: path.clone(), identity: update.identity });
         }
@@ -115,7 +134,10 @@ impl<'a> FileUpdates<'a> {
     /// Returns true if the source file has several hard links.
     ///
     /// For an upload, also checks that the path still names the inode that the scan found.
-    async fn is_still_linked(&self, FileStep { path, source, .. }: &FileStep) -> Result<bool, Failure> {
+    async fn is_still_linked(
+        &self,
+        FileStep { path, source, .. }: &FileStep,
+    ) -> Result<bool, Failure> {
         match (&self.route, source.identity()) {
             (Route::Upload { from, .. }, FileIdentity::Local(inode)) if source.links > 1 => {
                 let path = from.path(path);
@@ -135,12 +157,14 @@ impl<'a> FileUpdates<'a> {
         progress: &dyn Progress,
     ) -> Result<FileUpdate, Failure> {
         let identity = step.target.as_ref().map(FileNode::identity);
-        let is_already_linked = identity.is_some() && first.is_some_and(|first| first.identity == identity);
+        let is_already_linked =
+            identity.is_some() && first.is_some_and(|first| first.identity == identity);
         if is_already_linked {
             return Ok(FileUpdate::new(identity, Outcome::Unchanged));
         }
 
-        let is_stale = self.is_other_object(step).await? || (step.needs_comparison && !self.is_equal(step).await?);
+        let is_stale = self.is_other_object(step).await?
+            || (step.needs_comparison && !self.is_equal(step).await?);
         let change = if is_stale { FileChange::Copy } else { step.change };
 
         // A download may skip device nodes, and symbolic links that leave the tree.
@@ -153,7 +177,11 @@ impl<'a> FileUpdates<'a> {
 
         let is_dry_run = self.transfer.options.is_dry_run();
         if let Some(first) = first {
-            let outcome = if is_dry_run { Some(Outcome::Linked) } else { self.link(first, &step.path).await? };
+            let outcome = if is_dry_run {
+                Some(Outcome::Linked)
+            } else {
+                self.link(first, &step.path).await?
+            };
             if let Some(outcome) = outcome {
                 return Ok(FileUpdate::new(first.identity, outcome));
             }
@@ -177,7 +205,9 @@ impl<'a> FileUpdates<'a> {
     /// See [`Relay::is_other_object`].
     async fn is_other_object(&self, step: &FileStep) -> Result<bool, ClientError> {
         match (&self.route, &step.target) {
-            (Route::BetweenClusters { relay, .. }, Some(target)) if step.change != FileChange::Copy => {
+            (Route::BetweenClusters { relay, .. }, Some(target))
+                if step.change != FileChange::Copy =>
+            {
                 relay.is_other_object(stored(&step.source), stored(target)).await
             }
             _ => Ok(false),
@@ -185,16 +215,26 @@ impl<'a> FileUpdates<'a> {
     }
 
     /// True if the target has the bytes of the source.
-    async fn is_equal(&self, FileStep { path, source, target, .. }: &FileStep) -> Result<bool, Failure> {
+    async fn is_equal(
+        &self,
+        FileStep { path, source, target, .. }: &FileStep,
+    ) -> Result<bool, Failure> {
         let Some(target) = target else { return Ok(false) };
         let world = self.transfer.world;
 
         match &self.route {
-            Route::Upload { from, to } => contents::equals_local(world, to.file(target), &from.path(path)).await,
-            Route::Download { from, to, .. } => contents::equals_local(world, from.file(source), &to.path(path)).await,
-            Route::WithinCluster(side) => contents::share_chunks(&side.client, stored(source), stored(target)).await,
+            Route::Upload { from, to } => {
+                contents::equals_local(world, to.file(target), &from.path(path)).await
+            }
+            Route::Download { from, to, .. } => {
+                contents::equals_local(world, from.file(source), &to.path(path)).await
+            }
+            Route::WithinCluster(side) => {
+                contents::share_chunks(&side.client, stored(source), stored(target)).await
+            }
             Route::BetweenClusters { from, to, .. } => {
-                let _memory = self.upload_memory.reserve(source.size, stored(source).chunk_size, 1).await;
+                let _memory =
+                    self.upload_memory.reserve(source.size, stored(source).chunk_size, 1).await;
                 contents::are_equal(from.file(source), to.file(target)).await
             }
         }
@@ -219,10 +259,12 @@ impl<'a> FileUpdates<'a> {
                 let replaces = options.uploading.replace != Replace::Never;
 
                 // Only a mirror has scanned the target. Other transfers must look the name up.
-                let existing_entry = if options.is_mirror() { None } else { to.tree.find(name.clone()).await? };
+                let existing_entry =
+                    if options.is_mirror() { None } else { to.tree.find(name.clone()).await? };
                 match existing_entry {
                     Some(entry) if entry.inode() == inode => return Ok(Some(Outcome::Unchanged)),
-                    // The name is taken. Treat it as a separate file, which is unchanged if it has the same bytes.
+                    // The name is taken. Treat it as a separate file, which is unchanged if it has
+                    // the same bytes.
                     Some(_) if !replaces => return Ok(None),
                     _ => {}
                 }
@@ -248,12 +290,22 @@ impl<'a> FileUpdates<'a> {
         let parallel = options.parallel;
         let request = |to: &ClusterSide| {
             let request = UploadRequest::new(to.name(path)?, source.attributes);
-            Ok::<_, Failure>(UploadRequest { chunk_size, replication, replace, parallel, resume, progress, ..request })
+            Ok::<_, Failure>(UploadRequest {
+                chunk_size,
+                replication,
+                replace,
+                parallel,
+                resume,
+                progress,
+                ..request
+            })
         };
 
         let (file, outcome) = match &self.route {
             Route::Upload { from, to } => {
-                self.transfer.upload(&from.path(path), source, &to.client, request(to)?, &self.upload_memory).await?
+                self.transfer
+                    .upload(&from.path(path), source, &to.client, request(to)?, &self.upload_memory)
+                    .await?
             }
             Route::WithinCluster(side) => {
                 let name = side.name(path)?;
@@ -263,8 +315,14 @@ impl<'a> FileUpdates<'a> {
             Route::BetweenClusters { to, relay, .. } => {
                 let file = stored(source);
                 let parallel = to.client.parallel_chunks(parallel, file.chunk_size);
-                let _memory = self.upload_memory.reserve(file.size, file.chunk_size, parallel).await;
-                (relay.copy(file, UploadRequest { parallel: Some(parallel), ..request(to)? }).await?, Outcome::Copied)
+                let _memory =
+                    self.upload_memory.reserve(file.size, file.chunk_size, parallel).await;
+                (
+                    relay
+                        .copy(file, UploadRequest { parallel: Some(parallel), ..request(to)? })
+                        .await?,
+                    Outcome::Copied,
+                )
             }
             Route::Download { to, saver, memory, .. } => {
                 let transferred = self.download(step, to, saver, memory, progress).await?;
@@ -287,17 +345,21 @@ impl<'a> FileUpdates<'a> {
         let Transfer { world, options, .. } = self.transfer;
         self.transfer.target.prepare(world, path, options.is_mirror()).await?;
 
-        // Force a new file if the target has more hard links than the source. Otherwise the saver would keep a file with the right bytes, and with it the extra links.
+        // Force a new file if the target has more hard links than the source. Otherwise the saver
+        // would keep a file with the right bytes, and with it the extra links.
         let mut saver = saver.clone();
-        saver.options.no_resume |= target.as_ref().is_some_and(|target| target.links > source.links);
+        saver.options.no_resume |=
+            target.as_ref().is_some_and(|target| target.links > source.links);
 
         let request = self.download_request(memory);
-        let transferred = saver.save(stored(source), &to.path(path), relative(path), request, progress).await?;
+        let transferred =
+            saver.save(stored(source), &to.path(path), relative(path), request, progress).await?;
         if !options.is_mirror() {
             return Ok(transferred);
         }
 
-        // Set the attributes, because a download keeps the permissions of the file that it replaces.
+        // Set the attributes, because a download keeps the permissions of the file that it
+        // replaces.
         if target.is_some() || transferred.outcome == Outcome::Unchanged {
             self.stamp(step).await?;
         }

@@ -7,7 +7,9 @@ use crate::side::ClusterSide;
 use bytes::Bytes;
 use dfs_client::failure::{Failure, FailureKind, of_upload};
 use dfs_client::local_file::{Links, blocking, to_read};
-use dfs_client::{Client, ClientError, FileInfo, FileName, FileSource, Replace, Resume, Source, UploadRequest};
+use dfs_client::{
+    Client, ClientError, FileInfo, FileName, FileSource, Replace, Resume, Source, UploadRequest,
+};
 use dfs_core::limit::{BLOCK_BYTES, CLIENT_IN_FLIGHT_BYTES};
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{FileType, ListEntry};
@@ -33,7 +35,12 @@ pub struct UploadOptions {
 
 impl Default for UploadOptions {
     fn default() -> UploadOptions {
-        UploadOptions { chunk_size: None, replication: None, replace: Replace::Any, resume: Resume::SameTime }
+        UploadOptions {
+            chunk_size: None,
+            replication: None,
+            replace: Replace::Any,
+            resume: Resume::SameTime,
+        }
     }
 }
 
@@ -49,7 +56,12 @@ impl Default for UploadMemory {
 
 impl UploadMemory {
     /// Waits for the memory that the upload of a file of `size` bytes needs.
-    pub async fn reserve(&self, size: u64, chunk_size: ChunkSize, parallel: usize) -> SemaphorePermit<'_> {
+    pub async fn reserve(
+        &self,
+        size: u64,
+        chunk_size: ChunkSize,
+        parallel: usize,
+    ) -> SemaphorePermit<'_> {
         let window_bytes = u64::from(chunk_size.bytes()).saturating_mul(parallel as u64 + 2);
         let bytes = size.min(window_bytes).min(CLIENT_IN_FLIGHT_BYTES as u64);
         let blocks = bytes.div_ceil(BLOCK_BYTES.into()) as u32;
@@ -73,8 +85,13 @@ pub struct LocalFile<'a> {
 impl LocalFile<'_> {
     /// Returns the cluster's file of the requested name, if it equals the local file.
     ///
-    /// Compares the contents if `request.resume` is [`Resume::AnyTime`], otherwise the size and the modification time.
-    pub async fn find_same(&self, world: &World, client: &Client) -> Result<Option<FileInfo>, Failure> {
+    /// Compares the contents if `request.resume` is [`Resume::AnyTime`], otherwise the size and the
+    /// modification time.
+    pub async fn find_same(
+        &self,
+        world: &World,
+        client: &Client,
+    ) -> Result<Option<FileInfo>, Failure> {
         let LocalFile { request, size, path, links } = *self;
         let Some(size) = size else { return Ok(None) };
         let file = match client.tree().stat(request.name.clone()).await {
@@ -86,11 +103,13 @@ impl LocalFile<'_> {
             return Ok(None);
         }
 
-        let mode_differs = file.attributes.mode.is_some() && file.attributes.mode != request.attributes.mode;
+        let mode_differs =
+            file.attributes.mode.is_some() && file.attributes.mode != request.attributes.mode;
         // A file without data has no chunks, so the cluster does not keep its chunk size.
         let chunk_size_differs =
             file.stored_bytes > 0 && request.chunk_size.is_some_and(|size| size != file.chunk_size);
-        let replication_differs = request.replication.is_some_and(|replication| replication != file.replication);
+        let replication_differs =
+            request.replication.is_some_and(|replication| replication != file.replication);
         let is_stored_differently = mode_differs || chunk_size_differs || replication_differs;
         if is_stored_differently && request.replace != Replace::Never {
             return Ok(None);
@@ -126,15 +145,19 @@ impl Transfer<'_> {
 
         let world = self.world;
         let links = self.options.links;
-        let parallel = client.parallel_chunks(request.parallel, request.chunk_size.unwrap_or_default());
-        let _memory = memory.reserve(node.size, request.chunk_size.unwrap_or_default(), parallel).await;
+        let parallel =
+            client.parallel_chunks(request.parallel, request.chunk_size.unwrap_or_default());
+        let _memory =
+            memory.reserve(node.size, request.chunk_size.unwrap_or_default(), parallel).await;
 
         let source = open_scanned_file(world, path, links).await?;
         let attributes = source.attributes().unwrap_or(request.attributes);
         let request = UploadRequest { attributes, parallel: Some(parallel), ..request };
         let local = LocalFile { request: &request, size: source.size(), path, links };
 
-        // Look for an equal file before an upload that could replace it. Any other upload fails at once if the name is taken, so it can do the lookup afterwards. That saves a request for each new file.
+        // Look for an equal file before an upload that could replace it. Any other upload fails at
+        // once if the name is taken, so it can do the lookup afterwards. That saves a request for
+        // each new file.
         if !self.options.is_mirror()
             && request.replace != Replace::Never
             && let Some(file) = local.find_same(world, client).await?
@@ -183,8 +206,15 @@ impl Transfer<'_> {
 
     /// Deletes the entries that keep a new file or directory from being created at `name`.
     ///
-    /// An obstacle is a file where a directory is needed, or a directory where the new file goes. Returns true if a retry may succeed. Does nothing if files may not be replaced, or in a mirror, whose plan already removes obstacles.
-    pub(crate) async fn remove_obstacles(&self, to: &ClusterSide, name: &FileName, is_directory: bool) -> bool {
+    /// An obstacle is a file where a directory is needed, or a directory where the new file goes.
+    /// Returns true if a retry may succeed. Does nothing if files may not be replaced, or in a
+    /// mirror, whose plan already removes obstacles.
+    pub(crate) async fn remove_obstacles(
+        &self,
+        to: &ClusterSide,
+        name: &FileName,
+        is_directory: bool,
+    ) -> bool {
         if self.options.is_mirror() || self.options.uploading.replace == Replace::Never {
             return false;
         }
@@ -192,13 +222,16 @@ impl Transfer<'_> {
         // Check each path from the target's root down to `name` itself.
         let tree = to.client.tree();
         let bytes = name.as_bytes();
-        let component_ends =
-            (to.prefix.without_slash().len()..=bytes.len()).filter(|end| matches!(bytes.get(*end), None | Some(b'/')));
+        let component_ends = (to.prefix.without_slash().len()..=bytes.len())
+            .filter(|end| matches!(bytes.get(*end), None | Some(b'/')));
         for path in component_ends.filter_map(|end| FileName::new(&bytes[..end]).ok()) {
             let is_new_file = path == *name && !is_directory;
             match tree.find(path.clone()).await {
-                // Ignore a failure: the uploads of other entries may delete the same file. If the file stays, the next attempt reports that.
-                Ok(Some(ListEntry::File(file))) if !is_new_file => drop(tree.delete(path, Some(file.inode)).await),
+                // Ignore a failure: the uploads of other entries may delete the same file. If the
+                // file stays, the next attempt reports that.
+                Ok(Some(ListEntry::File(file))) if !is_new_file => {
+                    drop(tree.delete(path, Some(file.inode)).await)
+                }
                 Ok(Some(ListEntry::Directory(_))) if is_new_file => {
                     let removal = tree.delete_all(name.prefix(), |_, _| {}).await;
                     self.observer.report(Event::ReplacedDirectory(name, removal.files));
@@ -223,26 +256,36 @@ async fn find_same_special(
         result => result?,
     };
 
-    if file.attributes.file_type != request.attributes.file_type || file.size != content.len() as u64 {
+    if file.attributes.file_type != request.attributes.file_type
+        || file.size != content.len() as u64
+    {
         return Ok(None);
     }
 
-    let mode_differs = request.attributes.mode.is_some() && file.attributes.mode != request.attributes.mode;
+    let mode_differs =
+        request.attributes.mode.is_some() && file.attributes.mode != request.attributes.mode;
     if mode_differs && request.replace != Replace::Never {
         return Ok(None);
     }
 
-    let is_same = content.is_empty() || client.verified_prefix(&file, Cursor::new(content.clone())).await? == file.size;
+    let is_same = content.is_empty()
+        || client.verified_prefix(&file, Cursor::new(content.clone())).await? == file.size;
     Ok(is_same.then_some(file))
 }
 
 /// Opens a local file that the scan found.
 ///
 /// Unless links are followed, fails if a symbolic link has replaced the file since the scan.
-async fn open_scanned_file(world: &World, path: &Path, links: Links) -> Result<FileSource, Failure> {
+async fn open_scanned_file(
+    world: &World,
+    path: &Path,
+    links: Links,
+) -> Result<FileSource, Failure> {
     let result = FileSource::open_with(&world.scope, path, to_read(links)).await;
     result.map_err(|cause| match Errno::from_io_error(&cause) {
-        Some(Errno::LOOP) => Failure::new(FailureKind::LocalFile, "a symbolic link has replaced it"),
+        Some(Errno::LOOP) => {
+            Failure::new(FailureKind::LocalFile, "a symbolic link has replaced it")
+        }
         _ => Failure::local_file("read", path, &cause),
     })
 }
@@ -267,9 +310,14 @@ mod tests {
 
         open_scanned_file(&world, &file, Links::Refused).await.unwrap();
         let failure = open_scanned_file(&world, &link, Links::Refused).await.unwrap_err();
-        assert!(failure.kind == FailureKind::LocalFile && failure.message.contains("a symbolic link"), "{failure}");
+        assert!(
+            failure.kind == FailureKind::LocalFile && failure.message.contains("a symbolic link"),
+            "{failure}"
+        );
 
-        let opened = timeout(Duration::from_secs(10), open_scanned_file(&world, &pipe, Links::Refused)).await;
+        let opened =
+            timeout(Duration::from_secs(10), open_scanned_file(&world, &pipe, Links::Refused))
+                .await;
         let failure = opened.expect("nobody waits for a writer").unwrap_err();
         assert!(failure.message.contains("is not a regular file"), "{failure}");
 

@@ -16,7 +16,8 @@ const HOST_MAX: usize = 253;
 /// Maximum length of one part of a host name in bytes (RFC 1035, section 2.3.4).
 const LABEL_MAX: usize = 63;
 
-/// An IP address or a host name, with a UDP port, such as `10.0.0.1:7400` or `metadata-1.example.com:7400`.
+/// An IP address or a host name, with a UDP port, such as `10.0.0.1:7400` or
+/// `metadata-1.example.com:7400`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum HostAddress {
@@ -47,7 +48,11 @@ impl FromStr for HostAddress {
         let (host, port) = text.rsplit_once(':').ok_or(InvalidAddress)?;
         let port = port.parse().ok().filter(|port| *port != 0).ok_or(InvalidAddress)?;
 
-        if is_host_name(host) { Ok(HostAddress::Name { host: host.to_owned(), port }) } else { Err(InvalidAddress) }
+        if is_host_name(host) {
+            Ok(HostAddress::Name { host: host.to_owned(), port })
+        } else {
+            Err(InvalidAddress)
+        }
     }
 }
 
@@ -57,7 +62,9 @@ impl FromStr for HostAddress {
 fn is_host_name(host: &str) -> bool {
     let is_label = |label: &str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-        (1..=LABEL_MAX).contains(&label.len()) && label.bytes().all(is_allowed) && !label.starts_with('-')
+        (1..=LABEL_MAX).contains(&label.len())
+            && label.bytes().all(is_allowed)
+            && !label.starts_with('-')
     };
 
     let labels = host.strip_suffix('.').unwrap_or(host);
@@ -115,7 +122,8 @@ pub(crate) async fn resolve(world: &World, addresses: &[HostAddress]) -> Vec<Soc
     unique_addresses
 }
 
-/// Looks up one host name. If the lookup fails or times out, logs a warning and returns no addresses.
+/// Looks up one host name. If the lookup fails or times out, logs a warning and returns no
+/// addresses.
 async fn resolve_name(world: &World, host: &str, port: u16) -> Vec<SocketAddr> {
     let network = world.network.clone();
     let name = host.to_owned();
@@ -138,15 +146,32 @@ mod tests {
 
     #[test]
     fn an_address_is_an_ip_address_or_a_host_name_with_a_port() {
-        for text in ["10.0.0.1:7400", "[::1]:7400", "metadata-1.example.com:7400", "dfs_metadata_1:1", "a.:80"] {
+        for text in [
+            "10.0.0.1:7400",
+            "[::1]:7400",
+            "metadata-1.example.com:7400",
+            "dfs_metadata_1:1",
+            "a.:80",
+        ] {
             let address: HostAddress = text.parse().unwrap();
             assert_eq!(address.to_string(), text);
         }
 
         let long_label = format!("{}:1", "a".repeat(LABEL_MAX + 1));
-        let invalid_texts =
-            ["", "localhost", "localhost:0", "localhost:70000", ":7400", "a..b:1", "-a:1", "a b:1", "10.0.0.256:1"];
-        for text in invalid_texts.into_iter().chain([long_label.as_str(), "::1:7400", "10.0.1:7400"]) {
+        let invalid_texts = [
+            "",
+            "localhost",
+            "localhost:0",
+            "localhost:70000",
+            ":7400",
+            "a..b:1",
+            "-a:1",
+            "a b:1",
+            "10.0.0.256:1",
+        ];
+        for text in
+            invalid_texts.into_iter().chain([long_label.as_str(), "::1:7400", "10.0.1:7400"])
+        {
             assert_eq!(text.parse::<HostAddress>(), Err(InvalidAddress), "{text}");
         }
     }

@@ -1,9 +1,10 @@
 //! Certificate authorities.
 //!
-//! A cluster uses either a single authority, whose certificates operators distribute by hand, or a root authority with an intermediate one (the issuer) that the cluster stores.
+//! A cluster uses either a single authority, whose certificates operators distribute by hand, or a
+//! root authority with an intermediate one (the issuer) that the cluster stores.
 //!
-//! Each certificate has one name `dfs://<trust domain>/<role>/<name>`, an Ed25519 key and a limited validity. Nodes can
-//! use their certificates as servers and as clients, clients only as clients.
+//! Each certificate has one name `dfs://<trust domain>/<role>/<name>`, an Ed25519 key and a limited
+//! validity. Nodes can use their certificates as servers and as clients, clients only as clients.
 //!
 //! An authority keeps no record of its certificates. The cluster stores the revocation list.
 
@@ -18,8 +19,8 @@ use dfs_core::checksum::Digest;
 use dfs_core::id::{KeyId, Role};
 use dfs_core::time::WallTime;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose, PKCS_ED25519, SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    KeyPair, KeyUsagePurpose, PKCS_ED25519, SanType, date_time_ymd,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -42,11 +43,16 @@ pub enum AuthorityError {
     /// The text is not a certificate in PEM format.
     #[error("this is not a certificate in PEM")]
     NotACertificate,
-    /// The text is not a private key in PEM format, or is not the key of the authority's certificate.
+    /// The text is not a private key in PEM format, or is not the key of the authority's
+    /// certificate.
     #[error("this is not the private key of the authority")]
     NotItsKey,
-    /// The certificate does not belong to an authority with a name of the form `dfs://<trust domain>/ca`.
-    #[error("this is not the certificate of an authority with a name of the form dfs://<trust domain>/ca")]
+    /// The certificate does not belong to an authority with a name of the form
+    /// `dfs://<trust domain>/ca`.
+    #[error(
+        "this is not the certificate of an authority with a name of the form dfs://<trust \
+         domain>/ca"
+    )]
     NotAnAuthority,
     /// The authority is not a root, so it cannot sign intermediate authorities.
     #[error("this is not a recovery key; `dfs-cli init` writes one")]
@@ -80,7 +86,9 @@ pub struct IssuedCertificate {
 
 impl fmt::Debug for IssuedCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("IssuedCertificate").field("certificate_pem", &self.certificate_pem).finish_non_exhaustive()
+        f.debug_struct("IssuedCertificate")
+            .field("certificate_pem", &self.certificate_pem)
+            .finish_non_exhaustive()
     }
 }
 
@@ -96,14 +104,23 @@ impl Authority {
     /// Creates a self-signed authority with a new key and a random trust domain.
     ///
     /// Its certificate chains may contain at most `intermediates` intermediate authorities.
-    fn self_signed(world: &World, validity: Duration, intermediates: u8) -> Result<Authority, AuthorityError> {
+    fn self_signed(
+        world: &World,
+        validity: Duration,
+        intermediates: u8,
+    ) -> Result<Authority, AuthorityError> {
         let domain = TrustDomain(world.entropy.number());
-        let mut params = authority_params(domain, &format!("dfs authority {domain}"), intermediates)?;
+        let mut params =
+            authority_params(domain, &format!("dfs authority {domain}"), intermediates)?;
         set_validity(&mut params, world.wall_clock.now(), validity, CLOCK_TOLERANCE)?;
 
         let key = new_key()?;
         let certificate = params.self_signed(&key).map_err(AuthorityError::Creating)?;
-        Ok(Authority { domain, certificate_pem: certificate.pem(), issuer: rcgen::Issuer::new(params, key) })
+        Ok(Authority {
+            domain,
+            certificate_pem: certificate.pem(),
+            issuer: rcgen::Issuer::new(params, key),
+        })
     }
 
     /// Reads a certificate authority from its certificate and its private key, both as PEM.
@@ -115,7 +132,8 @@ impl Authority {
         let domain = authority_domain(&der).ok_or(AuthorityError::NotAnAuthority)?;
         let key = KeyPair::from_pem(key).map_err(|_| AuthorityError::NotItsKey)?;
 
-        let (_, x509) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::NotACertificate)?;
+        let (_, x509) =
+            X509Certificate::from_der(&der).map_err(|_| AuthorityError::NotACertificate)?;
         if !x509.is_ca() {
             return Err(AuthorityError::NotAnAuthority);
         }
@@ -123,7 +141,8 @@ impl Authority {
             return Err(AuthorityError::NotItsKey);
         }
 
-        let issuer = rcgen::Issuer::from_ca_cert_der(&der, key).map_err(AuthorityError::Creating)?;
+        let issuer =
+            rcgen::Issuer::from_ca_cert_der(&der, key).map_err(AuthorityError::Creating)?;
         Ok(Authority { domain, certificate_pem: certificates_pem([&der]), issuer })
     }
 
@@ -221,17 +240,20 @@ pub struct CertificateSummary {
 /// Reads the content of a certificate, without checking its signature or validity.
 ///
 /// # Errors
-/// [`AuthorityError`] if the text is not a certificate, or the certificate has no valid `dfs://` name.
+/// [`AuthorityError`] if the text is not a certificate, or the certificate has no valid `dfs://`
+/// name.
 pub fn describe(certificate_pem: &str) -> Result<CertificateSummary, AuthorityError> {
     let der = certificate_der(certificate_pem)?;
     let (_, x509) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::NotACertificate)?;
-    let wall_time = |seconds: i64| WallTime(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000));
+    let wall_time =
+        |seconds: i64| WallTime(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000));
 
     let is_authority = x509.is_ca();
     let (domain, role, name) = if is_authority {
         (authority_domain(&der).ok_or(AuthorityError::NotAnAuthority)?, None, "ca".to_owned())
     } else {
-        let peer = PeerIdentity::of_certificate(&der).ok_or(AuthorityError::Name(InvalidName::Form))?;
+        let peer =
+            PeerIdentity::of_certificate(&der).ok_or(AuthorityError::Name(InvalidName::Form))?;
         (peer.domain, Some(peer.role), peer.name)
     };
 
@@ -258,14 +280,20 @@ fn new_key() -> Result<KeyPair, AuthorityError> {
 /// Returns certificate parameters in which only the names are set.
 fn params(uri: &str, common_name: &str) -> Result<CertificateParams, AuthorityError> {
     let mut params = CertificateParams::default();
-    params.subject_alt_names = vec![SanType::URI(uri.try_into().map_err(AuthorityError::Creating)?)];
+    params.subject_alt_names =
+        vec![SanType::URI(uri.try_into().map_err(AuthorityError::Creating)?)];
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     Ok(params)
 }
 
-/// Returns the certificate parameters of an authority that may have up to `intermediates` authorities below it.
-fn authority_params(domain: TrustDomain, name: &str, intermediates: u8) -> Result<CertificateParams, AuthorityError> {
+/// Returns the certificate parameters of an authority that may have up to `intermediates`
+/// authorities below it.
+fn authority_params(
+    domain: TrustDomain,
+    name: &str,
+    intermediates: u8,
+) -> Result<CertificateParams, AuthorityError> {
     let mut params = params(&format!("dfs://{domain}/ca"), name)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(intermediates));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

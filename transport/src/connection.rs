@@ -1,10 +1,11 @@
 //! A connection to a peer, with the counters that show whether the peer is alive.
 //!
-//! A peer is *silent* while no packet arrives from it. A connection *stalls* while none of its transfers makes progress,
-//! even if the peer sends keep-alives. Both are judged for the whole connection: on a slow link, one stream can wait for
-//! minutes behind the others.
+//! A peer is *silent* while no packet arrives from it. A connection *stalls* while none of its
+//! transfers makes progress, even if the peer sends keep-alives. Both are judged for the whole
+//! connection: on a slow link, one stream can wait for minutes behind the others.
 //!
-//! A connection makes *progress* when payload arrives, when a blocked write proceeds, or when the peer reports progress.
+//! A connection makes *progress* when payload arrives, when a blocked write proceeds, or when the
+//! peer reports progress.
 
 use crate::endpoint::{self, pieces_of};
 use crate::exchange::CallError;
@@ -66,7 +67,12 @@ impl WeakConnection {
 
 impl PeerConnection {
     pub(crate) fn new(quic: quinn::Connection, scope: Scope) -> PeerConnection {
-        PeerConnection(Arc::new(Shared { quic, scope, progress: AtomicU64::new(0), bulk: OnceLock::new() }))
+        PeerConnection(Arc::new(Shared {
+            quic,
+            scope,
+            progress: AtomicU64::new(0),
+            bulk: OnceLock::new(),
+        }))
     }
 
     /// Configures a bulk connection after both hellos were accepted.
@@ -91,7 +97,11 @@ impl PeerConnection {
     /// If a large-packet connection was closed, the caller can retry on the ordinary connection.
     pub(crate) fn broken(&self) -> CallError {
         let uses_large_packets = pieces_of(self.0.quic.remote_address()).is_some();
-        if uses_large_packets && self.0.quic.close_reason().is_some() { CallError::Rerouted } else { CallError::Broken }
+        if uses_large_packets && self.0.quic.close_reason().is_some() {
+            CallError::Rerouted
+        } else {
+            CallError::Broken
+        }
     }
 
     /// Returns the number of handles to this connection. Open streams hold handles too.

@@ -1,7 +1,8 @@
 //! Requests and replies as bytes.
 //!
-//! An async function is compiled again for each type argument, and in each crate that awaits it. So the code that connects, waits
-//! and retries works on these types, and returns boxed futures. Only encoding and decoding are compiled for each message.
+//! An async function is compiled again for each type argument, and in each crate that awaits it. So
+//! the code that connects, waits and retries works on these types, and returns boxed futures. Only
+//! encoding and decoding are compiled for each message.
 
 use crate::exchange::CallError;
 use crate::frame::{self, REQUEST_HEADER_BYTES, RequestHeader};
@@ -44,7 +45,9 @@ impl EncodedRequest {
     /// The peer must respond within `deadline_ms`.
     pub(crate) fn into_frame(self, deadline_ms: u32) -> Result<Bytes, Refusal> {
         let EncodedRequest { service, method, version, bytes } = self;
-        let header = |length| RequestHeader { service: service as u8, method, version, deadline_ms, length }.encode();
+        let header = |length| {
+            RequestHeader { service: service as u8, method, version, deadline_ms, length }.encode()
+        };
         frame::set_header(bytes, frame::message_bytes_max(service), header)
     }
 }
@@ -71,7 +74,9 @@ impl ReceivedMessage {
 }
 
 /// Decodes the outcome of a call.
-pub(crate) fn decode_reply<T: DeserializeOwned>(reply: Result<ReceivedMessage, CallError>) -> Result<T, CallError> {
+pub(crate) fn decode_reply<T: DeserializeOwned>(
+    reply: Result<ReceivedMessage, CallError>,
+) -> Result<T, CallError> {
     reply?.decode()
 }
 

@@ -1,8 +1,10 @@
 //! An endpoint: one UDP socket with one certificate, for outgoing and incoming requests.
 //!
-//! [`Endpoint::peers`] sends requests. Incoming requests go to the [`Dispatch`] that was passed to [`Endpoint::serve`].
+//! [`Endpoint::peers`] sends requests. Incoming requests go to the [`Dispatch`] that was passed to
+//! [`Endpoint::serve`].
 //!
-//! The endpoint does not interpret requests and does not check permissions. The [`Dispatch`] does both.
+//! The endpoint does not interpret requests and does not check permissions. The [`Dispatch`] does
+//! both.
 
 mod batching;
 mod config;
@@ -72,7 +74,8 @@ pub struct EndpointSettings {
     pub max_udp_payload: u16,
     /// Enables large packets for bulk data, wherever the peer and the path allow them.
     ///
-    /// A large packet is cut into several datagrams. This needs a `max_udp_payload` of at least 16,000.
+    /// A large packet is cut into several datagrams. This needs a `max_udp_payload` of at least
+    /// 16,000.
     pub large_packets: bool,
     /// The maximum number of incoming connections.
     pub connections_max: usize,
@@ -127,7 +130,8 @@ pub enum BindError {
     Authority,
 }
 
-/// The data that an [`Endpoint`] shares with its [`Peers`] and with the tasks for incoming connections.
+/// The data that an [`Endpoint`] shares with its [`Peers`] and with the tasks for incoming
+/// connections.
 pub(crate) struct Shared {
     pub(crate) quinn: quinn::Endpoint,
     pub(crate) world: World,
@@ -155,7 +159,12 @@ impl Shared {
     /// Checks a peer's hello against `local`, this endpoint's hello on the same connection.
     ///
     /// Also updates this endpoint if the hello shows that the cluster's metadata was recovered.
-    pub(crate) fn check_hello(&self, theirs: &Hello, local: &Hello, peer: &PeerIdentity) -> Result<(), Refusal> {
+    pub(crate) fn check_hello(
+        &self,
+        theirs: &Hello,
+        local: &Hello,
+        peer: &PeerIdentity,
+    ) -> Result<(), Refusal> {
         self.check_cluster(theirs.cluster)?;
         let verdict = theirs.check(local, peer);
 
@@ -198,7 +207,8 @@ impl Shared {
         }
     }
 
-    /// Returns the hello, which is the first message that this endpoint sends on a connection of this class.
+    /// Returns the hello, which is the first message that this endpoint sends on a connection of
+    /// this class.
     pub(crate) fn hello(&self, class: ConnectionClass) -> Hello {
         Hello { class, ..self.hello.lock().clone() }
     }
@@ -210,7 +220,8 @@ impl fmt::Debug for Shared {
     }
 }
 
-/// A UDP socket that sends requests to other nodes and receives requests from peers. Clones share the socket.
+/// A UDP socket that sends requests to other nodes and receives requests from peers. Clones share
+/// the socket.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     pub(crate) shared: Arc<Shared>,
@@ -224,13 +235,18 @@ impl Endpoint {
     ///
     /// # Errors
     /// [`BindError`] names the setting that cannot be used.
-    pub fn bind(world: &World, identity: Identity, settings: EndpointSettings) -> Result<Endpoint, BindError> {
+    pub fn bind(
+        world: &World,
+        identity: Identity,
+        settings: EndpointSettings,
+    ) -> Result<Endpoint, BindError> {
         let validator = Arc::new(PeerValidator::new(world.wall_clock.clone()));
         let close_expired = {
             let validator = validator.clone();
             move || validator.clone().close_expired()
         };
-        let mut tasks = vec![world.scope.spawn_restartable(TaskName::CertificateExpiry, close_expired)];
+        let mut tasks =
+            vec![world.scope.spawn_restartable(TaskName::CertificateExpiry, close_expired)];
 
         if let Some(store) = identity.store() {
             tasks.push(renewal::spawn_reload(world.clone(), identity.clone(), store));
@@ -241,7 +257,8 @@ impl Endpoint {
 
     /// Opens another socket with the same certificate, cluster and revocation list.
     ///
-    /// Its tasks run in `world`'s scope on the current runtime. It must not outlive this endpoint, which keeps the certificate up to date.
+    /// Its tasks run in `world`'s scope on the current runtime. It must not outlive this endpoint,
+    /// which keeps the certificate up to date.
     ///
     /// # Errors
     /// The same as those of [`Endpoint::bind`].
@@ -250,7 +267,8 @@ impl Endpoint {
         let mut settings = settings.clone();
         settings.listen.set_port(0);
 
-        let sibling = Endpoint::open(world, identity.clone(), settings, validator.clone(), Vec::new())?;
+        let sibling =
+            Endpoint::open(world, identity.clone(), settings, validator.clone(), Vec::new())?;
         if let Some(cluster) = self.cluster() {
             sibling.set_cluster(cluster);
         }
@@ -268,20 +286,28 @@ impl Endpoint {
         let configs = QuicConfigs::new(world, &identity, &settings)?;
 
         let socket_error = |source| BindError::Socket { address: settings.listen, source };
+        let socket = BatchingSocket::new(
+            world.network.bind(settings.listen).map_err(socket_error)?,
+            world.scope.clone(),
+        );
         let socket =
-            BatchingSocket::new(world.network.bind(settings.listen).map_err(socket_error)?, world.scope.clone());
-        let socket = Arc::new(PacketSocket::new(Arc::new(socket), &settings).map_err(socket_error)?);
+            Arc::new(PacketSocket::new(Arc::new(socket), &settings).map_err(socket_error)?);
 
         let config = configs.endpoint.clone();
         let runtime = QuicRuntime::new(&world.scope);
         let quinn =
-            quinn::Endpoint::new_with_abstract_socket(config, None, socket.clone(), runtime).map_err(socket_error)?;
+            quinn::Endpoint::new_with_abstract_socket(config, None, socket.clone(), runtime)
+                .map_err(socket_error)?;
 
         let features = if settings.uses_large_packets() { hello::LARGE_PACKETS } else { 0 };
         let shared = Arc::new(Shared {
             quinn,
             world: world.clone(),
-            hello: Mutex::new(Hello { build: settings.build, features, ..Hello::new(identity.peer()) }),
+            hello: Mutex::new(Hello {
+                build: settings.build,
+                features,
+                ..Hello::new(identity.peer())
+            }),
             identity,
             validator,
             _tasks: tasks,
@@ -303,7 +329,11 @@ impl Endpoint {
         let Shared { world, identity, settings, .. } = &*self.shared;
         let listen = SocketAddr::new(settings.listen.ip(), 0);
 
-        let endpoint = Endpoint::bind(world, identity.clone(), EndpointSettings { listen, ..settings.clone() })?;
+        let endpoint = Endpoint::bind(
+            world,
+            identity.clone(),
+            EndpointSettings { listen, ..settings.clone() },
+        )?;
         endpoint.shared.hello.lock().only_renews = true;
         Ok(endpoint)
     }
@@ -363,10 +393,12 @@ impl Endpoint {
 
     /// Verifies a message's signature, and returns the signer's identity.
     ///
-    /// Returns `None` if the signature is invalid, or if this endpoint would refuse the signer's certificate.
+    /// Returns `None` if the signature is invalid, or if this endpoint would refuse the signer's
+    /// certificate.
     #[must_use]
     pub fn signer(&self, message: &[u8], signature: &CertifiedSignature) -> Option<PeerIdentity> {
-        let signer = self.shared.identity.signer(message, signature, self.shared.world.wall_clock.now())?;
+        let signer =
+            self.shared.identity.signer(message, signature, self.shared.world.wall_clock.now())?;
         self.validator().check_certificate(&signer).ok()?;
         Some(signer.peer)
     }
@@ -396,7 +428,8 @@ impl Endpoint {
         self.shared.hello.lock().cluster = Some(cluster);
     }
 
-    /// Returns the cluster that this endpoint belongs to, or `None` if the cluster is not known yet.
+    /// Returns the cluster that this endpoint belongs to, or `None` if the cluster is not known
+    /// yet.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterIdentity> {
         self.shared.hello.lock().cluster
@@ -441,19 +474,22 @@ impl Endpoint {
 
     /// Accepts connections and passes each request to `dispatch`.
     ///
-    /// The returned future completes when the endpoint is closed. Dropping it leaves existing connections open.
+    /// The returned future completes when the endpoint is closed. Dropping it leaves existing
+    /// connections open.
     pub fn serve(&self, dispatch: Arc<dyn Dispatch>) -> BoxFuture<'static, ()> {
         self.shared.quinn.set_server_config(Some(self.shared.configs.server.clone()));
         Box::pin(server::serve(self.shared.clone(), dispatch))
     }
 
-    /// Returns how many connections or requests were rejected for this reason since the endpoint was created.
+    /// Returns how many connections or requests were rejected for this reason since the endpoint
+    /// was created.
     #[must_use]
     pub fn rejected(&self, rejection: Rejection) -> u64 {
         self.shared.rejections.count(rejection)
     }
 
-    /// Returns the number of UDP payload bytes sent and received by the socket, including QUIC headers.
+    /// Returns the number of UDP payload bytes sent and received by the socket, including QUIC
+    /// headers.
     #[must_use]
     pub fn traffic(&self) -> &Traffic {
         &self.shared.socket.traffic
@@ -471,13 +507,18 @@ impl Endpoint {
         self.shared.connections[role as usize].value()
     }
 
-    /// Closes all connections and accepts no new ones. Notifies the peers, which takes up to 100 ms.
+    /// Closes all connections and accepts no new ones. Notifies the peers, which takes up to
+    /// 100 ms.
     pub async fn close(&self) {
         self.shared.quinn.set_server_config(None);
         self.shared.configs.is_closed.store(true, Ordering::Relaxed);
         self.shared.quinn.close(quinn::VarInt::from_u32(0), b"");
 
-        let wait = if self.shared.identity.peer().role.is_client() { CLIENT_CLOSE_WAIT } else { CLOSE_WAIT };
+        let wait = if self.shared.identity.peer().role.is_client() {
+            CLIENT_CLOSE_WAIT
+        } else {
+            CLOSE_WAIT
+        };
         // Give the close frames time to leave. A peer that misses them times out instead.
         let _ = tokio::time::timeout(wait, self.shared.quinn.wait_idle()).await;
     }

@@ -1,11 +1,14 @@
-//! An exchange: one request with its responses and its payload, all on one bidirectional QUIC stream.
+//! An exchange: one request with its responses and its payload, all on one bidirectional QUIC
+//! stream.
 //!
-//! Messages have a header with their length. Payload is raw bytes without a header, so the receiver first declares its
-//! length with [`Exchange::expect_payload`]. All waits of an exchange have one deadline or, in a transfer,
-//! [`TransferLimits`]. Neither counts the time during which this process is suspended.
+//! Messages have a header with their length. Payload is raw bytes without a header, so the receiver
+//! first declares its length with [`Exchange::expect_payload`]. All waits of an exchange have one
+//! deadline or, in a transfer, [`TransferLimits`]. Neither counts the time during which this
+//! process is suspended.
 //!
-//! Dropping an exchange before [`Exchange::finish`] resets the stream, so a transfer that was cut off never looks
-//! complete to the peer. Every wait can be cancelled. A cancelled receive loses no data.
+//! Dropping an exchange before [`Exchange::finish`] resets the stream, so a transfer that was cut
+//! off never looks complete to the peer. Every wait can be cancelled. A cancelled receive loses no
+//! data.
 
 mod outcome;
 mod receive;
@@ -40,7 +43,8 @@ use tokio::time::Instant;
 
 /// The extra time allowed for a refusal.
 ///
-/// It applies to sending one after the request's deadline, and to receiving one after the peer has stopped reading.
+/// It applies to sending one after the request's deadline, and to receiving one after the peer has
+/// stopped reading.
 const REFUSAL_WAIT: Duration = Duration::from_secs(1);
 
 /// The two directions of a QUIC stream, as quinn returns them.
@@ -69,7 +73,8 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// True if the same request may succeed later, at the same peer or at another node of the same role.
+    /// True if the same request may succeed later, at the same peer or at another node of the same
+    /// role.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
@@ -94,7 +99,8 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// Wraps the two directions of a QUIC stream. `message_max` is the maximum size of a message, in bytes.
+    /// Wraps the two directions of a QUIC stream. `message_max` is the maximum size of a message,
+    /// in bytes.
     pub(crate) fn new(
         connection: &PeerConnection,
         streams: BiStream,
@@ -154,7 +160,9 @@ impl Exchange {
     ///
     /// # Errors
     /// The same as those of [`ReceiveHalf::receive_message`].
-    pub fn receive_message<T: DeserializeOwned>(&mut self) -> impl Future<Output = Result<T, CallError>> {
+    pub fn receive_message<T: DeserializeOwned>(
+        &mut self,
+    ) -> impl Future<Output = Result<T, CallError>> {
         self.receive.receive_message()
     }
 
@@ -174,7 +182,8 @@ impl Exchange {
         self.receive.receive_encoded().await?.ok_or(CallError::Broken)
     }
 
-    /// Declares that the next `length` bytes from the peer are payload: raw bytes without a message header.
+    /// Declares that the next `length` bytes from the peer are payload: raw bytes without a message
+    /// header.
     pub fn expect_payload(&mut self, length: u64) {
         self.receive.expect_payload(length);
     }
@@ -191,7 +200,8 @@ impl Exchange {
         self.receive.payload_left()
     }
 
-    /// Receives the next 1 to `max` bytes of the payload. Returns `None` once the whole payload was received.
+    /// Receives the next 1 to `max` bytes of the payload. Returns `None` once the whole payload was
+    /// received.
     ///
     /// # Errors
     /// The same as those of [`ReceiveHalf::receive_payload`].
@@ -199,7 +209,8 @@ impl Exchange {
         self.receive.receive_payload(max).await
     }
 
-    /// Sends `message` as the last message to the peer, and ends the sending direction of the stream.
+    /// Sends `message` as the last message to the peer, and ends the sending direction of the
+    /// stream.
     ///
     /// # Errors
     /// The same as those of [`Exchange::send_message`].
@@ -255,7 +266,9 @@ impl Exchange {
             };
 
             match kind {
-                FrameKind::KeepAlive | FrameKind::Progress => self.send.send_frame(kind, &[]).await?,
+                FrameKind::KeepAlive | FrameKind::Progress => {
+                    self.send.send_frame(kind, &[]).await?
+                }
                 FrameKind::Message | FrameKind::GrownMessage(_) => {
                     self.send.send_frame(kind, &content).await?;
                     return self.finish().await;
@@ -265,20 +278,24 @@ impl Exchange {
         }
     }
 
-    /// Refuses the peer's request. The peer receives `refusal` instead of the next message, and stops sending.
+    /// Refuses the peer's request. The peer receives `refusal` instead of the next message, and
+    /// stops sending.
     ///
     /// # Errors
     /// The same as those of [`SendHalf::refuse`].
     pub async fn refuse(self, refusal: Refusal) -> Result<(), CallError> {
-        // Keep the receiving half until the refusal is sent: dropping it asks the peer to stop sending.
+        // Keep the receiving half until the refusal is sent: dropping it asks the peer to stop
+        // sending.
         let Exchange { send, receive: _receive } = self;
         send.refuse(refusal).await
     }
 
-    /// Ends the sending direction. Everything sent so far reaches the peer, even if the exchange is dropped afterwards.
+    /// Ends the sending direction. Everything sent so far reaches the peer, even if the exchange is
+    /// dropped afterwards.
     ///
     /// # Errors
-    /// [`CallError::Broken`] if an earlier send was cancelled or failed, or if a keep-alive is still unsent.
+    /// [`CallError::Broken`] if an earlier send was cancelled or failed, or if a keep-alive is
+    /// still unsent.
     pub async fn finish(&mut self) -> Result<(), CallError> {
         self.send.finish()
     }
@@ -322,7 +339,8 @@ impl Exchange {
         self.send.probe()
     }
 
-    /// Counts the bytes of this exchange in `total`, including the bytes that were already sent and received.
+    /// Counts the bytes of this exchange in `total`, including the bytes that were already sent and
+    /// received.
     pub fn count_into(&mut self, total: &Arc<Traffic>) {
         let (sent, received) = self.receive.traffic.bytes();
         total.sent.fetch_add(sent, Ordering::Relaxed);
@@ -332,7 +350,8 @@ impl Exchange {
         self.receive.traffic = total.clone();
     }
 
-    /// Splits the exchange into its sending and receiving halves. Dropping a half early resets that direction.
+    /// Splits the exchange into its sending and receiving halves. Dropping a half early resets that
+    /// direction.
     #[must_use]
     pub fn into_split(self) -> (SendHalf, ReceiveHalf) {
         (self.send, self.receive)

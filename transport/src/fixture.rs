@@ -1,4 +1,5 @@
-//! Test support: endpoints on loopback with certificates of one authority, a test request, and captured log warnings.
+//! Test support: endpoints on loopback with certificates of one authority, a test request, and
+//! captured log warnings.
 
 use crate::authority::Authority;
 use crate::endpoint::{Dispatch, Endpoint, EndpointSettings, InboundRequest};
@@ -54,7 +55,12 @@ impl Fixture {
     /// Creates an identity whose certificate is valid for a year from `now`.
     pub(crate) fn identity_at(&self, role: Role, name: &str, now: WallTime) -> Identity {
         let issued = self.authority.issue(role, name, YEAR, now).unwrap();
-        Identity::from_pem(self.authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem).unwrap()
+        Identity::from_pem(
+            self.authority.certificate_pem(),
+            &issued.certificate_pem,
+            &issued.key_pem,
+        )
+        .unwrap()
     }
 
     pub(crate) fn endpoint(&self, role: Role, name: &str) -> Endpoint {
@@ -62,7 +68,11 @@ impl Fixture {
     }
 
     /// Starts a storage node that handles each request with `handler`.
-    pub(crate) fn server<F>(&self, id: u64, handler: impl Fn(Echo, Exchange) -> F + Send + Sync + 'static) -> Endpoint
+    pub(crate) fn server<F>(
+        &self,
+        id: u64,
+        handler: impl Fn(Echo, Exchange) -> F + Send + Sync + 'static,
+    ) -> Endpoint
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -112,8 +122,12 @@ where
 {
     fn dispatch(&self, inbound: InboundRequest) {
         match inbound.decode::<Echo>() {
-            Ok(request) => drop(self.world.scope.spawn_request((self.handler)(request, inbound.into_exchange()))),
-            Err(refusal) => drop(self.world.scope.spawn_request(refuse(inbound.into_exchange(), refusal))),
+            Ok(request) => drop(
+                self.world.scope.spawn_request((self.handler)(request, inbound.into_exchange())),
+            ),
+            Err(refusal) => {
+                drop(self.world.scope.spawn_request(refuse(inbound.into_exchange(), refusal)))
+            }
         }
     }
 }
@@ -144,7 +158,9 @@ pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
         }
     };
 
-    tokio::time::timeout(Duration::from_secs(10), poll_loop).await.unwrap_or_else(|_| panic!("never: {what}"));
+    tokio::time::timeout(Duration::from_secs(10), poll_loop)
+        .await
+        .unwrap_or_else(|_| panic!("never: {what}"));
 }
 
 /// A wall clock that always returns the same time.

@@ -1,15 +1,16 @@
 //! Frames: the headers in front of the messages on a stream.
 //!
-//! A stream begins with a request header of 16 bytes and the request's message. Every later message, in either
-//! direction, has a frame header of 5 bytes. All numbers are little-endian. Payload (raw bytes) has no header: both
-//! sides know its length from earlier messages.
+//! A stream begins with a request header of 16 bytes and the request's message. Every later
+//! message, in either direction, has a frame header of 5 bytes. All numbers are little-endian.
+//! Payload (raw bytes) has no header: both sides know its length from earlier messages.
 //!
 //! ```text
 //! request: magic u8 | service u8 | method u8 | version u8 | deadline ms u32 | length u32 | flags u16 = 0 | zero u16
 //! frame:   kind u8 | length u32
 //! ```
 //!
-//! If a message has [added fields](dfs_core::format::Added), its `kind` is 128 plus their format level. Such a message is sent only to peers that support this level.
+//! If a message has [added fields](dfs_core::format::Added), its `kind` is 128 plus their format
+//! level. Such a message is sent only to peers that support this level.
 
 use bytes::Bytes;
 use dfs_core::format::{FormatLevel, at_level};
@@ -60,12 +61,19 @@ impl RequestHeader {
     }
 
     pub(crate) fn decode(bytes: [u8; REQUEST_HEADER_BYTES]) -> Result<RequestHeader, Refusal> {
-        let [MAGIC, service, method, version, d0, d1, d2, d3, l0, l1, l2, l3, 0, 0, 0, 0] = bytes else {
+        let [MAGIC, service, method, version, d0, d1, d2, d3, l0, l1, l2, l3, 0, 0, 0, 0] = bytes
+        else {
             return Err(Refusal::Malformed);
         };
 
         let deadline_ms = u32::from_le_bytes([d0, d1, d2, d3]);
-        Ok(RequestHeader { service, method, version, deadline_ms, length: u32::from_le_bytes([l0, l1, l2, l3]) })
+        Ok(RequestHeader {
+            service,
+            method,
+            version,
+            deadline_ms,
+            length: u32::from_le_bytes([l0, l1, l2, l3]),
+        })
     }
 }
 
@@ -80,7 +88,8 @@ pub(crate) enum FrameKind {
     Refusal,
     /// A keep-alive without content: the sender is still working on the request.
     KeepAlive,
-    /// A keep-alive that also says that the sender's transfers have made progress since the last one.
+    /// A keep-alive that also says that the sender's transfers have made progress since the last
+    /// one.
     Progress,
 }
 
@@ -128,23 +137,39 @@ impl FrameHeader {
 /// # Errors
 /// [`Refusal::TooLarge`] if the message has more than `max` bytes.
 #[cfg(test)]
-pub(crate) fn encode_request<T: Serialize>(header: RequestHeader, message: &T, max: usize) -> Result<Bytes, Refusal> {
-    set_header(serialize::<REQUEST_HEADER_BYTES, T>(message), max, |length| RequestHeader { length, ..header }.encode())
+pub(crate) fn encode_request<T: Serialize>(
+    header: RequestHeader,
+    message: &T,
+    max: usize,
+) -> Result<Bytes, Refusal> {
+    set_header(serialize::<REQUEST_HEADER_BYTES, T>(message), max, |length| {
+        RequestHeader { length, ..header }.encode()
+    })
 }
 
 /// Encodes a message with its frame header.
 ///
 /// # Errors
 /// [`Refusal::TooLarge`] if the message has more than `max` bytes.
-pub(crate) fn encode_frame<T: Serialize>(kind: FrameKind, message: &T, max: usize) -> Result<Bytes, Refusal> {
-    set_header(serialize::<FRAME_HEADER_BYTES, T>(message), max, |length| FrameHeader { kind, length }.encode())
+pub(crate) fn encode_frame<T: Serialize>(
+    kind: FrameKind,
+    message: &T,
+    max: usize,
+) -> Result<Bytes, Refusal> {
+    set_header(serialize::<FRAME_HEADER_BYTES, T>(message), max, |length| {
+        FrameHeader { kind, length }.encode()
+    })
 }
 
 /// Encodes a message with its frame header, omitting fields newer than `level`.
 ///
 /// # Errors
 /// [`Refusal::TooLarge`] if the message has more than `max` bytes.
-pub(crate) fn encode_message<T: Serialize>(level: FormatLevel, message: &T, max: usize) -> Result<Bytes, Refusal> {
+pub(crate) fn encode_message<T: Serialize>(
+    level: FormatLevel,
+    message: &T,
+    max: usize,
+) -> Result<Bytes, Refusal> {
     let (bytes, used_level) = at_level(level, || serialize::<FRAME_HEADER_BYTES, T>(message));
     let kind = match used_level {
         FormatLevel::FIRST => FrameKind::Message,

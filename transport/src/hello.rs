@@ -1,10 +1,12 @@
 //! The hello: the first message of each side on a connection, by which both sides check each other.
 //!
-//! The side that opened the connection sends its hello on the first stream. The other side checks it and replies with
-//! its own hello. A side that refuses a hello closes the connection with the reason, so that both sides can log it.
+//! The side that opened the connection sends its hello on the first stream. The other side checks
+//! it and replies with its own hello. A side that refuses a hello closes the connection with the
+//! reason, so that both sides can log it.
 //!
-//! The check ensures that both sides belong to the same cluster, have the identities in their certificates, and share a
-//! protocol version. The hello is not secret: anyone with a certificate can read it.
+//! The check ensures that both sides belong to the same cluster, have the identities in their
+//! certificates, and share a protocol version. The hello is not secret: anyone with a certificate
+//! can read it.
 
 use crate::identity::PeerIdentity;
 use crate::peers::ConnectionClass;
@@ -17,7 +19,8 @@ use serde::{Deserialize, Serialize};
 /// The flag in [`Hello::features`] that says that the sender can reassemble large packets.
 pub(crate) const LARGE_PACKETS: u64 = 1;
 
-/// The first message of each side on a connection. Newer builds append fields, which older builds ignore.
+/// The first message of each side on a connection. Newer builds append fields, which older builds
+/// ignore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
     /// The oldest protocol version that the sender supports.
@@ -36,7 +39,8 @@ pub(crate) struct Hello {
     pub(crate) features: u64,
     /// What the connection is used for: small messages or bulk data.
     pub(crate) class: ConnectionClass,
-    /// True if the sender only wants to renew its certificate. It is then treated as a [`Role::Joiner`].
+    /// True if the sender only wants to renew its certificate. It is then treated as a
+    /// [`Role::Joiner`].
     pub(crate) only_renews: bool,
 }
 
@@ -64,7 +68,9 @@ impl Hello {
 
     /// Checks a peer's hello against its certificate and the `local` hello.
     ///
-    /// The role and node id must match the certificate, and both sides must share a protocol version and a format level. If both know their cluster, it must be the same, and neither may be a metadata node with outdated metadata.
+    /// The role and node id must match the certificate, and both sides must share a protocol
+    /// version and a format level. If both know their cluster, it must be the same, and neither may
+    /// be a metadata node with outdated metadata.
     pub(crate) fn check(&self, local: &Hello, certificate: &PeerIdentity) -> Result<(), Refusal> {
         let shares_protocol = self.oldest <= local.newest && self.newest >= local.oldest;
         if !shares_protocol || !self.build.levels.overlaps(local.build.levels) {
@@ -77,14 +83,17 @@ impl Hello {
 
         match (self.cluster, local.cluster) {
             (Some(theirs), Some(ours)) if theirs.id != ours.id => Err(Refusal::WrongCluster),
-            (Some(theirs), Some(ours)) if theirs != ours => self.check_history(theirs.replaces(&ours), local),
+            (Some(theirs), Some(ours)) if theirs != ours => {
+                self.check_history(theirs.replaces(&ours), local)
+            }
             _ => Ok(()),
         }
     }
 
     /// Refuses the connection if either side is a metadata node that missed a recovery.
     ///
-    /// Other nodes are accepted with an old history, because they learn the current one from the metadata nodes.
+    /// Other nodes are accepted with an old history, because they learn the current one from the
+    /// metadata nodes.
     fn check_history(&self, is_peer_newer: bool, local: &Hello) -> Result<(), Refusal> {
         if is_peer_newer && local.role == Role::Metadata {
             Err(Refusal::Outdated)
@@ -164,7 +173,11 @@ mod tests {
             assert_eq!(check(theirs, ours), Err(refusal), "{theirs:?} and {ours:?}");
         }
 
-        assert_eq!(check((&metadata, new), (&storage, old)), Ok(()), "the storage node adopts the new history");
+        assert_eq!(
+            check((&metadata, new), (&storage, old)),
+            Ok(()),
+            "the storage node adopts the new history"
+        );
         assert_eq!(check((&storage, old), (&metadata, new)), Ok(()));
         assert_eq!(check((&storage, old), (&storage, new)), Ok(()));
     }

@@ -1,9 +1,12 @@
-//! The identities of nodes and clients: the names in their certificates, and the local certificates and private key.
+//! The identities of nodes and clients: the names in their certificates, and the local certificates
+//! and private key.
 //!
-//! A certificate has exactly one URI name of the form `dfs://<trust domain>/<role>/<name>`. The trust domain identifies
-//! the certificate authority. The last part is the id of a metadata or storage node, or the name of a client or gateway.
+//! A certificate has exactly one URI name of the form `dfs://<trust domain>/<role>/<name>`. The
+//! trust domain identifies the certificate authority. The last part is the id of a metadata or
+//! storage node, or the name of a client or gateway.
 //!
-//! Certificates contain no DNS names or addresses, so a node keeps its identity when its address changes.
+//! Certificates contain no DNS names or addresses, so a node keeps its identity when its address
+//! changes.
 
 use crate::lock::Mutex;
 use crate::tls;
@@ -56,7 +59,8 @@ impl FromStr for TrustDomain {
     type Err = InvalidName;
 
     fn from_str(text: &str) -> Result<TrustDomain, InvalidName> {
-        let is_well_formed = text.len() == 16 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        let is_well_formed =
+            text.len() == 16 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
         if !is_well_formed {
             return Err(InvalidName::Domain);
         }
@@ -80,8 +84,11 @@ pub enum InvalidName {
     /// The name of a metadata or storage node is not a node id, which is a decimal number.
     #[error("the name of a metadata or storage node must be its id, a decimal number")]
     Node,
-    /// The name of a client is empty, too long, or contains characters other than `A-Z a-z 0-9 . _ -`.
-    #[error("the name of a client must have 1 to {CLIENT_NAME_MAX} characters of A-Z a-z 0-9 . _ -")]
+    /// The name of a client is empty, too long, or contains characters other than
+    /// `A-Z a-z 0-9 . _ -`.
+    #[error(
+        "the name of a client must have 1 to {CLIENT_NAME_MAX} characters of A-Z a-z 0-9 . _ -"
+    )]
     Client,
 }
 
@@ -104,7 +111,8 @@ impl PeerIdentity {
     pub fn new(domain: TrustDomain, role: Role, name: &str) -> Result<PeerIdentity, InvalidName> {
         match role {
             Role::Metadata | Role::Storage => {
-                // Accept only the canonical spelling, because ids are compared both as text and as numbers.
+                // Accept only the canonical spelling, because ids are compared both as text and as
+                // numbers.
                 if !name.parse::<NodeId>().is_ok_and(|id| id.to_string() == name) {
                     return Err(InvalidName::Node);
                 }
@@ -127,16 +135,20 @@ impl PeerIdentity {
 
     /// Returns the name that identifies this peer in tokens and per-client limits.
     ///
-    /// Gateways, hosts, joiners and storage nodes get their role as a prefix, so that their names cannot collide with a user's.
+    /// Gateways, hosts, joiners and storage nodes get their role as a prefix, so that their names
+    /// cannot collide with a user's.
     #[must_use]
     pub fn client_name(&self) -> Cow<'_, str> {
         match self.role {
-            Role::Gateway | Role::Host | Role::Joiner | Role::Storage => format!("{}/{}", self.role, self.name).into(),
+            Role::Gateway | Role::Host | Role::Joiner | Role::Storage => {
+                format!("{}/{}", self.role, self.name).into()
+            }
             _ => self.name.as_str().into(),
         }
     }
 
-    /// Returns the URI that names this peer in its certificate: `dfs://<trust domain>/<role>/<name>`.
+    /// Returns the URI that names this peer in its certificate:
+    /// `dfs://<trust domain>/<role>/<name>`.
     #[must_use]
     pub fn uri(&self) -> String {
         format!("dfs://{}/{}/{}", self.domain, self.role, self.name)
@@ -149,9 +161,11 @@ impl PeerIdentity {
     pub fn from_uri(uri: &str) -> Result<PeerIdentity, InvalidName> {
         let mut parts = uri.strip_prefix("dfs://").ok_or(InvalidName::Form)?.split('/');
         match (parts.next(), parts.next(), parts.next(), parts.next()) {
-            (Some(domain), Some(role), Some(name), None) => {
-                PeerIdentity::new(domain.parse()?, role.parse().map_err(|_| InvalidName::Role)?, name)
-            }
+            (Some(domain), Some(role), Some(name), None) => PeerIdentity::new(
+                domain.parse()?,
+                role.parse().map_err(|_| InvalidName::Role)?,
+                name,
+            ),
             _ => Err(InvalidName::Form),
         }
     }
@@ -162,7 +176,8 @@ impl PeerIdentity {
         let mut names = certificate.valid_uri_names().filter(|name| name.starts_with("dfs://"));
         let name = names.next()?;
 
-        // A certificate with two names is refused, because programs could disagree about which name counts.
+        // A certificate with two names is refused, because programs could disagree about which name
+        // counts.
         if names.next().is_some() { None } else { PeerIdentity::from_uri(name).ok() }
     }
 }
@@ -184,7 +199,8 @@ pub struct PeerCertificate {
     pub expires: WallTime,
     /// The start of the certificate's validity.
     ///
-    /// Absent if one of the cluster's issuers signed it, because a thief of the issuer's key could choose any time.
+    /// Absent if one of the cluster's issuers signed it, because a thief of the issuer's key could
+    /// choose any time.
     pub signed_after: Option<WallTime>,
     /// The keys of all intermediate certificates that the peer has sent.
     pub issuers: Vec<KeyId>,
@@ -203,7 +219,8 @@ impl PeerCertificate {
         let expires = chain.chunks(1).map(last_expiry).min()?;
 
         let issuers = intermediates.iter().map(key_id).collect::<Option<_>>()?;
-        let history = intermediates.iter().filter_map(|issuer| issued::issuer_history(issuer)).min();
+        let history =
+            intermediates.iter().filter_map(|issuer| issued::issuer_history(issuer)).min();
 
         let (_, x509) = x509_parser::parse_x509_certificate(leaf).ok()?;
         let not_before = wall_time(x509.validity().not_before.timestamp());
@@ -236,7 +253,8 @@ impl IdentityPart {
     /// # Errors
     /// The file cannot be read, or it contains a private key and other users can access it.
     pub fn read(self, path: &Path) -> Result<String, IdentityError> {
-        let unreadable = |source| IdentityError::Unreadable { part: self, path: path.to_owned(), source };
+        let unreadable =
+            |source| IdentityError::Unreadable { part: self, path: path.to_owned(), source };
         let text = std::fs::read_to_string(path).map_err(unreadable)?;
 
         if self == IdentityPart::Key {
@@ -253,7 +271,8 @@ impl IdentityPart {
 pub fn check_private(path: &Path) -> Result<(), IdentityError> {
     const GROUP_AND_OTHERS: u32 = 0o077;
 
-    let is_exposed = path.metadata().is_ok_and(|metadata| metadata.permissions().mode() & GROUP_AND_OTHERS != 0);
+    let is_exposed =
+        path.metadata().is_ok_and(|metadata| metadata.permissions().mode() & GROUP_AND_OTHERS != 0);
     if is_exposed { Err(IdentityError::ExposedKey { path: path.to_owned() }) } else { Ok(()) }
 }
 
@@ -302,7 +321,9 @@ pub enum IdentityError {
     #[error("the certificate has no valid name of the form dfs://<trust domain>/<role>/<name>")]
     Unnamed,
     /// The certificate was issued by another authority than the given one.
-    #[error("the certificate belongs to trust domain {certificate}, but the authority's is {authority}")]
+    #[error(
+        "the certificate belongs to trust domain {certificate}, but the authority's is {authority}"
+    )]
     OtherAuthority {
         /// The id of the authority that issued the certificate.
         certificate: TrustDomain,
@@ -338,20 +359,33 @@ struct CurrentCertificate {
 }
 
 impl Identity {
-    /// Reads the authority's certificate, the local certificate and the local private key from PEM texts.
+    /// Reads the authority's certificate, the local certificate and the local private key from PEM
+    /// texts.
     ///
     /// # Errors
     /// [`IdentityError`] says which text cannot be used, and why.
-    pub fn from_pem(authority: &str, certificate: &str, key: &str) -> Result<Identity, IdentityError> {
+    pub fn from_pem(
+        authority: &str,
+        certificate: &str,
+        key: &str,
+    ) -> Result<Identity, IdentityError> {
         let authorities = certificates(IdentityPart::Authority, authority)?;
         let chain = certificates(IdentityPart::Certificate, certificate)?;
-        let key =
-            PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| IdentityError::Malformed(IdentityPart::Key))?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+            .map_err(|_| IdentityError::Malformed(IdentityPart::Key))?;
         let identity = Identity::from_der(authorities, chain, key)?;
 
         let own_domain = identity.peer().domain;
-        match identity.0.authorities.iter().filter_map(authority_domain).find(|domain| *domain != own_domain) {
-            Some(authority) => Err(IdentityError::OtherAuthority { certificate: own_domain, authority }),
+        match identity
+            .0
+            .authorities
+            .iter()
+            .filter_map(authority_domain)
+            .find(|domain| *domain != own_domain)
+        {
+            Some(authority) => {
+                Err(IdentityError::OtherAuthority { certificate: own_domain, authority })
+            }
             None => Ok(identity),
         }
     }
@@ -361,7 +395,12 @@ impl Identity {
     pub(crate) fn from_pem_unchecked(authority: &str, certificate: &str, key: &str) -> Identity {
         let authorities = certificates(IdentityPart::Authority, authority).unwrap();
         let chain = certificates(IdentityPart::Certificate, certificate).unwrap();
-        Identity::from_der(authorities, chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap()).unwrap()
+        Identity::from_der(
+            authorities,
+            chain,
+            PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap(),
+        )
+        .unwrap()
     }
 
     fn from_der(
@@ -373,11 +412,13 @@ impl Identity {
 
         let mut roots = RootCertStore::empty();
         for certificate in &authorities {
-            roots.add(certificate.clone()).map_err(|_| IdentityError::Malformed(IdentityPart::Authority))?;
+            roots
+                .add(certificate.clone())
+                .map_err(|_| IdentityError::Malformed(IdentityPart::Authority))?;
         }
 
-        let certified_key =
-            CertifiedKey::from_der(chain, key.clone_key(), &tls::provider()).map_err(|error| match error {
+        let certified_key = CertifiedKey::from_der(chain, key.clone_key(), &tls::provider())
+            .map_err(|error| match error {
                 rustls::Error::InconsistentKeys(_) => IdentityError::KeyMismatch,
                 _ => IdentityError::UnusableKey,
             })?;
@@ -385,7 +426,10 @@ impl Identity {
         Ok(Identity(Arc::new(Inner {
             peer: fields.peer.clone(),
             roots: Arc::new(roots),
-            current: Mutex::new(CurrentCertificate { certified_key: Arc::new(certified_key), fields }),
+            current: Mutex::new(CurrentCertificate {
+                certified_key: Arc::new(certified_key),
+                fields,
+            }),
             is_superseded: watch::Sender::new(false),
             store: OnceLock::new(),
             authority_expires: last_expiry(&authorities),
@@ -412,7 +456,8 @@ impl Identity {
         self.0.current.lock().fields.key
     }
 
-    /// Returns when the certificate of the authority expires. TLS does not check this (RFC 5280, section 6.1.1).
+    /// Returns when the certificate of the authority expires. TLS does not check this (RFC 5280,
+    /// section 6.1.1).
     #[must_use]
     pub fn authority_expires(&self) -> WallTime {
         self.0.authority_expires
@@ -423,14 +468,17 @@ impl Identity {
     /// Returns false if the certificate is unchanged.
     ///
     /// # Errors
-    /// [`IdentityError::NoRenewal`] if the new certificate has another name or is not trusted. The current one stays in use.
+    /// [`IdentityError::NoRenewal`] if the new certificate has another name or is not trusted. The
+    /// current one stays in use.
     pub fn renew(&self, renewed: &Identity, now: WallTime) -> Result<bool, IdentityError> {
         let candidate = renewed.certified();
         if candidate.cert == self.certified().cert {
             return Ok(false);
         }
 
-        if renewed.peer() != self.peer() || !tls::is_trusted(&candidate.cert, self.peer().role, &self.0.roots, now) {
+        if renewed.peer() != self.peer()
+            || !tls::is_trusted(&candidate.cert, self.peer().role, &self.0.roots, now)
+        {
             return Err(IdentityError::NoRenewal);
         }
 
@@ -456,8 +504,12 @@ impl Identity {
 
 /// Returns when the last of these certificates expires.
 fn last_expiry(certificates: &[CertificateDer<'_>]) -> WallTime {
-    let parsed = certificates.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
-    let seconds = parsed.map(|(_, certificate)| certificate.validity().not_after.timestamp()).max().unwrap_or(0);
+    let parsed =
+        certificates.iter().filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
+    let seconds = parsed
+        .map(|(_, certificate)| certificate.validity().not_after.timestamp())
+        .max()
+        .unwrap_or(0);
     wall_time(seconds)
 }
 
@@ -473,7 +525,10 @@ impl fmt::Debug for Identity {
 }
 
 /// Reads all certificates in a PEM text. Fails if there is none, or if any is malformed.
-fn certificates(part: IdentityPart, pem: &str) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
+fn certificates(
+    part: IdentityPart,
+    pem: &str,
+) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
     match CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>() {
         Ok(certificates) if !certificates.is_empty() => Ok(certificates),
         _ => Err(IdentityError::Malformed(part)),
@@ -485,7 +540,9 @@ fn certificates(part: IdentityPart, pem: &str) -> Result<Vec<CertificateDer<'sta
 /// Returns `None` for authorities made with other tools, which need no such name.
 pub(crate) fn authority_domain(certificate: &CertificateDer<'_>) -> Option<TrustDomain> {
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
-    certificate.valid_uri_names().find_map(|name| name.strip_prefix("dfs://")?.strip_suffix("/ca")?.parse().ok())
+    certificate
+        .valid_uri_names()
+        .find_map(|name| name.strip_prefix("dfs://")?.strip_suffix("/ca")?.parse().ok())
 }
 
 #[cfg(test)]

@@ -11,8 +11,9 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer, SubjectPublicKeyInfoDer};
 
 /// The bytes that precede an Ed25519 private key in PKCS #8 (RFC 8410, section 7).
-const PREFIX: [u8; 16] =
-    [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
+const PREFIX: [u8; 16] = [
+    0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
+];
 
 /// An Ed25519 private key that this process holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +51,8 @@ impl OwnKey {
     /// The proof is valid only in a request whose sender authenticates with the key `sender`.
     #[must_use]
     pub fn prove(&self, sender: KeyId) -> ProvenKey {
-        let signature = self.pair().sign(&ProvenKey::message(sender)).expect("Ed25519 signs every message");
+        let signature =
+            self.pair().sign(&ProvenKey::message(sender)).expect("Ed25519 signs every message");
         ProvenKey { key: self.public(), signature }
     }
 
@@ -69,7 +71,8 @@ pub fn is_proven(proven: &ProvenKey, sender: KeyId) -> bool {
     let der = SubjectPublicKeyInfoDer::from(proven.key.to_der());
     let Ok(key) = webpki::RawPublicKeyEntity::try_from(&der) else { return false };
 
-    key.verify_signature(webpki::ring::ED25519, &ProvenKey::message(sender), &proven.signature).is_ok()
+    key.verify_signature(webpki::ring::ED25519, &ProvenKey::message(sender), &proven.signature)
+        .is_ok()
 }
 
 /// Converts DER certificates to one PEM text.
@@ -79,7 +82,10 @@ pub fn certificates_pem(certificates: impl IntoIterator<Item: AsRef<[u8]>>) -> S
 
 fn encode_pem(label: &str, parts: impl IntoIterator<Item: AsRef<[u8]>>) -> String {
     let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
-    parts.into_iter().map(|der| pem::encode_config(&pem::Pem::new(label, der.as_ref()), config)).collect()
+    parts
+        .into_iter()
+        .map(|der| pem::encode_config(&pem::Pem::new(label, der.as_ref()), config))
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Finds the leader of the metadata cluster and sends requests to it.
 //!
-//! A request whose reply is lost is sent again. This is safe: the leader recognises repeated requests by a number in
-//! the request. `dfs_core::leader` chooses the node to ask; this module sends the requests and waits.
+//! A request whose reply is lost is sent again. This is safe: the leader recognises repeated
+//! requests by a number in the request. `dfs_core::leader` chooses the node to ask; this module
+//! sends the requests and waits.
 //!
-//! If only other metadata nodes can reach the leader, they forward the requests about files and the cluster. Meanwhile
-//! this module tries to connect to the leader in the background.
+//! If only other metadata nodes can reach the leader, they forward the requests about files and the
+//! cluster. Meanwhile this module tries to connect to the leader in the background.
 
 use crate::address::HostAddress;
 use crate::encoded::{EncodedRequest, ReceivedMessage, decode_reply};
@@ -121,10 +122,12 @@ impl MetadataLeader {
 
     /// Sends a request to the metadata leader, with retries, and returns the reply.
     ///
-    /// `patience` maps each error to its retry period, which is measured in running time from the start of the call.
+    /// `patience` maps each error to its retry period, which is measured in running time from the
+    /// start of the call.
     ///
     /// # Errors
-    /// A refusal that a retry would not change, or the last failure when the time for retries is over.
+    /// A refusal that a retry would not change, or the last failure when the time for retries is
+    /// over.
     pub async fn call<R: Request>(
         &self,
         request: &R,
@@ -156,7 +159,10 @@ impl MetadataLeader {
     ///
     /// # Errors
     /// The same as those of [`MetadataLeader::call`].
-    pub fn who_leads<'a>(&'a self, patience: RetryTime<'a>) -> BoxFuture<'a, Result<Leadership, CallError>> {
+    pub fn who_leads<'a>(
+        &'a self,
+        patience: RetryTime<'a>,
+    ) -> BoxFuture<'a, Result<Leadership, CallError>> {
         Box::pin(async move {
             let mut retries = self.new_retry_state();
 
@@ -172,19 +178,28 @@ impl MetadataLeader {
     /// Sends a request to the known leader, or searches for the leader if none is known.
     ///
     /// Returns `None` if the caller should retry at once.
-    async fn try_leader(&self, request: &EncodedRequest) -> Result<Option<ReceivedMessage>, CallError> {
+    async fn try_leader(
+        &self,
+        request: &EncodedRequest,
+    ) -> Result<Option<ReceivedMessage>, CallError> {
         let (leader, proxy) = {
             let search = self.search.lock();
             (search.leader(), search.proxy())
         };
         let Some(NodeAddress { node, address }) = leader else {
             let lookup = self.ask_next_node().await?;
-            return if lookup.has_leader { Ok(None) } else { Err(CallError::Refused(Refusal::Unavailable)) };
+            return if lookup.has_leader {
+                Ok(None)
+            } else {
+                Err(CallError::Refused(Refusal::Unavailable))
+            };
         };
 
-        // While there is no connection to the leader, another metadata node forwards namespace requests.
+        // While there is no connection to the leader, another metadata node forwards namespace
+        // requests.
         let direct = (address, Some(node));
-        let is_connected = || self.endpoint.peers().is_connected(&destination(direct), ConnectionClass::Control);
+        let is_connected =
+            || self.endpoint.peers().is_connected(&destination(direct), ConnectionClass::Control);
         let (recipient, outcome) = match proxy {
             Some(proxy) if request.service == Service::Namespace && !is_connected() => {
                 let forward_request = EncodedRequest::new(&request.enclosed());
@@ -202,7 +217,8 @@ impl MetadataLeader {
             }
             Err(CallError::Refused(refusal)) => {
                 // Attribute the refusal to the leader, even if another node forwarded the request.
-                let has_other_leader = search.handle_refusal(address, &refusal, self.started.elapsed());
+                let has_other_leader =
+                    search.handle_refusal(address, &refusal, self.started.elapsed());
                 if has_other_leader { Ok(None) } else { Err(CallError::Refused(refusal)) }
             }
             Err(error) => {
@@ -226,7 +242,8 @@ impl MetadataLeader {
         let leadership = outcome.inspect_err(|_| search.handle_failure(address, now))?;
 
         if let (Some(cluster), None) = (leadership.cluster, self.endpoint.cluster()) {
-            // Adopt the first cluster that replies. From now on, nodes of other clusters are refused.
+            // Adopt the first cluster that replies. From now on, nodes of other clusters are
+            // refused.
             self.endpoint.set_cluster(cluster);
         }
 
@@ -241,7 +258,8 @@ impl MetadataLeader {
         let reply = self.attempt(node, EncodedRequest::new(&WhoLeads {}), patience).await;
         let leadership: Leadership = decode_reply(reply)?;
 
-        // Check the cluster again, because the node may not have belonged to one when it sent its hello.
+        // Check the cluster again, because the node may not have belonged to one when it sent its
+        // hello.
         self.endpoint.shared.check_cluster(leadership.cluster).map_err(UnreachableReason::Hello)?;
         Ok(leadership)
     }
@@ -252,7 +270,8 @@ impl MetadataLeader {
     async fn next_node(&self) -> Result<MetadataNode, CallError> {
         let node_count = self.search.lock().nodes().len();
         let countdown = self.until_resolved.load(Ordering::Relaxed);
-        self.until_resolved.store(countdown.checked_sub(1).unwrap_or(node_count), Ordering::Relaxed);
+        self.until_resolved
+            .store(countdown.checked_sub(1).unwrap_or(node_count), Ordering::Relaxed);
 
         if countdown == 0 {
             self.resolve_seeds(node_count > 0).await;
@@ -275,7 +294,8 @@ impl MetadataLeader {
             return lookup.await;
         }
 
-        // Resolve in the background, one lookup at a time, because name servers may be slow or down.
+        // Resolve in the background, one lookup at a time, because name servers may be slow or
+        // down.
         let has_host_names = self.seeds.iter().any(|seed| matches!(seed, HostAddress::Name { .. }));
         if has_host_names && self.lookups.value() == 0 {
             let lookup_guard = self.lookups.enter();
@@ -295,25 +315,38 @@ impl MetadataLeader {
     ) -> Result<ReceivedMessage, CallError> {
         let peers = self.endpoint.peers();
         let deadline = Instant::now() + total;
-        let call = peers.call_within(destination(node), ConnectionClass::Control, request, Some(silence), deadline);
+        let call = peers.call_within(
+            destination(node),
+            ConnectionClass::Control,
+            request,
+            Some(silence),
+            deadline,
+        );
 
         let outcome = call.await.map_err(|error| match error {
-            // Report a final refusal: a revocation is permanent, so asking other nodes is pointless.
-            CallError::Unreachable(UnreachableReason::OwnCertificate(CertificateFault::Revoked)) => {
-                CallError::Refused(Refusal::Revoked)
-            }
+            // Report a final refusal: a revocation is permanent, so asking other nodes is
+            // pointless.
+            CallError::Unreachable(UnreachableReason::OwnCertificate(
+                CertificateFault::Revoked,
+            )) => CallError::Refused(Refusal::Revoked),
             error => error,
         });
 
         match &outcome {
             Ok(_) | Err(CallError::Refused(_)) => self.reached.store(true, Ordering::Relaxed),
-            Err(error) => tracing::debug!(address = %node.0, %error, "no reply from a metadata node"),
+            Err(error) => {
+                tracing::debug!(address = %node.0, %error, "no reply from a metadata node")
+            }
         }
         outcome
     }
 
     fn new_retry_state(&self) -> RetryState {
-        RetryState { stopwatch: self.endpoint.world().scope.stopwatch(), failures: 0, permanent_failures: 0 }
+        RetryState {
+            stopwatch: self.endpoint.world().scope.stopwatch(),
+            failures: 0,
+            permanent_failures: 0,
+        }
     }
 
     /// Waits before the next attempt, or returns `error` if the request should not be retried.
@@ -324,16 +357,22 @@ impl MetadataLeader {
         patience: RetryTime<'_>,
     ) -> Result<(), CallError> {
         retries.failures += 1;
-        retries.permanent_failures = if error.is_retryable() { 0 } else { retries.permanent_failures + 1 };
+        retries.permanent_failures =
+            if error.is_retryable() { 0 } else { retries.permanent_failures + 1 };
 
-        // A permanent refusal is final, because every node would repeat it. After other permanent errors, such as a rejected certificate, try each node once.
+        // A permanent refusal is final, because every node would repeat it. After other permanent
+        // errors, such as a rejected certificate, try each node once.
         let is_final = match &error {
             CallError::Refused(refusal) => !refusal.is_retryable(),
-            _ => retries.permanent_failures > 0 && retries.permanent_failures >= self.search.lock().nodes().len(),
+            _ => {
+                retries.permanent_failures > 0
+                    && retries.permanent_failures >= self.search.lock().nodes().len()
+            }
         };
 
         // A request is retried at least once, however long its first attempt took.
-        let is_out_of_time = retries.failures > 1 && retries.stopwatch.elapsed() >= patience(&error);
+        let is_out_of_time =
+            retries.failures > 1 && retries.stopwatch.elapsed() >= patience(&error);
         if is_final || is_out_of_time {
             return Err(error);
         }

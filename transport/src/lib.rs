@@ -1,6 +1,8 @@
-//! Communication between the nodes and clients of a cluster: typed requests and byte streams over QUIC with mutual TLS.
+//! Communication between the nodes and clients of a cluster: typed requests and byte streams over
+//! QUIC with mutual TLS.
 //!
-//! The module [`world`] abstracts what a node uses from its machine, so that a simulation can replace it.
+//! The module [`world`] abstracts what a node uses from its machine, so that a simulation can
+//! replace it.
 //!
 //! This crate knows nothing about files, and has no mode without encryption or certificates.
 

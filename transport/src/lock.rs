@@ -1,8 +1,9 @@
 //! Locks whose order is checked in debug builds.
 //!
-//! Two threads that take two locks in opposite order can deadlock. That needs unlucky timing, and never happens on the single
-//! thread of a simulation. So a debug build records which locks are taken under which others, and panics at the first attempt
-//! that contradicts an earlier one, whatever the timing (like lockdep in Linux). A release build checks nothing.
+//! Two threads that take two locks in opposite order can deadlock. That needs unlucky timing, and
+//! never happens on the single thread of a simulation. So a debug build records which locks are
+//! taken under which others, and panics at the first attempt that contradicts an earlier one,
+//! whatever the timing (like lockdep in Linux). A release build checks nothing.
 //!
 //! All locks that protect the same type count as one lock. Two of them must not be held at once.
 
@@ -48,7 +49,9 @@ impl<T> Mutex<T> {
 
     /// Takes the lock if it is free.
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
-        self.0.try_lock().map(|guard| Guard { guard, _held: HeldLock::without_wait(type_name::<T>()) })
+        self.0
+            .try_lock()
+            .map(|guard| Guard { guard, _held: HeldLock::without_wait(type_name::<T>()) })
     }
 }
 
@@ -101,7 +104,8 @@ impl<G: DerefMut> DerefMut for Guard<G> {
 mod tests {
     use super::*;
 
-    /// Gives each lock in the tests a distinct type, because the order check identifies locks by type.
+    /// Gives each lock in the tests a distinct type, because the order check identifies locks by
+    /// type.
     #[derive(Default)]
     struct Value<const N: u8>;
 

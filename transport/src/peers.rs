@@ -1,9 +1,11 @@
 //! Sends requests to other nodes. Connections are opened when they are first needed.
 //!
-//! There is one `ConnectionSlot` for each destination and connection class. A slot is idle, connecting (once for all
-//! callers), connected, or waiting after a failure. A dead peer delays only its own callers.
+//! There is one `ConnectionSlot` for each destination and connection class. A slot is idle,
+//! connecting (once for all callers), connected, or waiting after a failure. A dead peer delays
+//! only its own callers.
 //!
-//! Requests are never retried here: only the caller knows whether a retry is safe, and at which node.
+//! Requests are never retried here: only the caller knows whether a retry is safe, and at which
+//! node.
 
 mod connect;
 mod large;
@@ -57,7 +59,8 @@ pub struct Destination {
     pub address: SocketAddr,
     /// The role that the node's certificate must contain.
     pub role: Role,
-    /// The node id that the node's certificate must contain. If absent, any node of the role is accepted.
+    /// The node id that the node's certificate must contain. If absent, any node of the role is
+    /// accepted.
     pub node: Option<NodeId>,
 }
 
@@ -108,7 +111,8 @@ impl Peers {
     /// Sends a request and waits for its reply.
     ///
     /// # Errors
-    /// The same as those of [`Peers::open`], and [`CallError::Refused`] if the peer refuses the request.
+    /// The same as those of [`Peers::open`], and [`CallError::Refused`] if the peer refuses the
+    /// request.
     pub fn call<'a, R: Request>(
         &'a self,
         to: &Destination,
@@ -131,14 +135,16 @@ impl Peers {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<ReceivedMessage, CallError>> {
         let limits = WaitLimits { silence, ..deadline.into() };
-        Box::pin(async move { self.open_within(to, class, request, limits, Duration::ZERO).await?.into_reply().await })
+        Box::pin(async move {
+            self.open_within(to, class, request, limits, Duration::ZERO).await?.into_reply().await
+        })
     }
 
     /// Sends a request and returns its [`Exchange`], the stream for the response and further data.
     ///
     /// # Errors
-    /// [`CallError::Unreachable`] if the request was not sent. After other errors, the peer may have executed the
-    /// request.
+    /// [`CallError::Unreachable`] if the request was not sent. After other errors, the peer may
+    /// have executed the request.
     pub fn open<R: Request>(
         &self,
         to: &Destination,
@@ -151,7 +157,8 @@ impl Peers {
 
     /// Like [`Peers::open`], for a slow request during which the peer sends keep-alives.
     ///
-    /// The exchange fails after `silence` without a packet from the peer, and at `deadline` in any case.
+    /// The exchange fails after `silence` without a packet from the peer, and at `deadline` in any
+    /// case.
     ///
     /// # Errors
     /// The same as those of [`Peers::open`].
@@ -180,12 +187,19 @@ impl Peers {
         limits: TransferLimits,
         queueing: Duration,
     ) -> BoxFuture<'_, Result<Exchange, CallError>> {
-        self.open_within(*to, ConnectionClass::Bulk, EncodedRequest::new(request), limits.into(), queueing)
+        self.open_within(
+            *to,
+            ConnectionClass::Bulk,
+            EncodedRequest::new(request),
+            limits.into(),
+            queueing,
+        )
     }
 
     /// Opens a stream and sends an encoded request on it.
     ///
-    /// The request header gives the peer the time until the deadline in `limits`, or `queueing` if there is no deadline.
+    /// The request header gives the peer the time until the deadline in `limits`, or `queueing` if
+    /// there is no deadline.
     fn open_within(
         &self,
         to: Destination,
@@ -195,19 +209,23 @@ impl Peers {
         queueing: Duration,
     ) -> BoxFuture<'_, Result<Exchange, CallError>> {
         Box::pin(async move {
-            let timeout =
-                limits.deadline.map_or(queueing, |deadline| deadline.saturating_duration_since(Instant::now()));
+            let timeout = limits
+                .deadline
+                .map_or(queueing, |deadline| deadline.saturating_duration_since(Instant::now()));
             let message_max = frame::message_bytes_max(request.service);
 
             let stopwatch = self.shared.world.scope.stopwatch();
             let (connection, streams) = self.stream(&to, class, limits, timeout).await?;
 
-            // Deduct the time spent connecting from the peer's timeout. Time during which this process was suspended does not count.
+            // Deduct the time spent connecting from the peer's timeout. Time during which this
+            // process was suspended does not count.
             let deadline_ms =
-                u32::try_from(timeout.saturating_sub(stopwatch.elapsed()).as_millis()).unwrap_or(u32::MAX);
+                u32::try_from(timeout.saturating_sub(stopwatch.elapsed()).as_millis())
+                    .unwrap_or(u32::MAX);
             let deadline = limits.deadline.map(|deadline| deadline + stopwatch.standstill());
 
-            let mut exchange = Exchange::new(&connection, streams, WaitLimits { deadline, ..limits }, message_max);
+            let mut exchange =
+                Exchange::new(&connection, streams, WaitLimits { deadline, ..limits }, message_max);
             exchange.send_request(request.into_frame(deadline_ms)?).await?;
             Ok(exchange)
         })
@@ -229,19 +247,27 @@ impl Peers {
         self.slots.map.lock().get(&(*to, ConnectionClass::Bulk))?.round_trip()
     }
 
-    /// Returns the shortest round-trip time that any open connection has seen, or zero if there is none.
+    /// Returns the shortest round-trip time that any open connection has seen, or zero if there is
+    /// none.
     #[must_use]
     pub fn shortest_round_trip(&self) -> Duration {
         let slots: Vec<_> = self.slots.map.lock().values().cloned().collect();
-        slots.iter().filter_map(|slot| Some(slot.open_connection()?.quic().min_rtt())).min().unwrap_or_default()
+        slots
+            .iter()
+            .filter_map(|slot| Some(slot.open_connection()?.quic().min_rtt()))
+            .min()
+            .unwrap_or_default()
     }
 
-    /// Returns the size of the largest datagram that an open bulk connection can send now, in bytes.
+    /// Returns the size of the largest datagram that an open bulk connection can send now, in
+    /// bytes.
     #[must_use]
     pub fn largest_datagram(&self) -> Option<u16> {
         let slots = self.slots.map.lock().clone();
         let bulk_slots = slots.iter().filter(|((_, class), _)| *class == ConnectionClass::Bulk);
-        bulk_slots.filter_map(|(_, slot)| Some(slot.open_connection()?.quic().stats().path.current_mtu)).max()
+        bulk_slots
+            .filter_map(|(_, slot)| Some(slot.open_connection()?.quic().stats().path.current_mtu))
+            .max()
     }
 
     /// Returns the largest datagram size, in bytes, of the bulk connection to one peer.
@@ -253,7 +279,8 @@ impl Peers {
 
     /// Opens a QUIC stream to a peer within `timeout`, connecting first if needed.
     ///
-    /// If `silence` is set, it replaces `timeout`, and applies separately to connecting and to opening the stream.
+    /// If `silence` is set, it replaces `timeout`, and applies separately to connecting and to
+    /// opening the stream.
     async fn stream(
         &self,
         to: &Destination,
@@ -266,18 +293,20 @@ impl Peers {
         let stopwatch = scope.stopwatch();
         let time_left = |elapsed| silence.unwrap_or(timeout.saturating_sub(elapsed));
 
-        // The first attempt may find that an existing connection was lost. The second attempt then opens a new
-        // connection.
+        // The first attempt may find that an existing connection was lost. The second attempt then
+        // opens a new connection.
         for _ in 0..2 {
             let mut attempt = pin!(slot.connection(&self.shared));
             let mut outcome = scope.timeout(time_left(stopwatch.elapsed()), &mut attempt).await;
             if outcome.is_err() && silence.is_some() {
-                // Extend the wait for the two round trips of connecting. The local link may be slow, so assume the longest round trip to any peer.
+                // Extend the wait for the two round trips of connecting. The local link may be
+                // slow, so assume the longest round trip to any peer.
                 outcome = scope.timeout(2 * allowance(self.longest_round_trip()), attempt).await;
             }
             let connection = outcome.unwrap_or(Err(UnreachableReason::Silent))?;
 
-            // A request without a deadline is a transfer, which prefers the large-packet connection.
+            // A request without a deadline is a transfer, which prefers the large-packet
+            // connection.
             if deadline.is_none()
                 && let Some(large) = slot.large_connection()
                 && let Some(Ok(streams)) = large.quic().open_bi().now_or_never()
@@ -285,7 +314,8 @@ impl Peers {
                 return Ok((large, streams));
             }
 
-            let stream_outcome = scope.timeout(time_left(stopwatch.elapsed()), connection.quic().open_bi()).await;
+            let stream_outcome =
+                scope.timeout(time_left(stopwatch.elapsed()), connection.quic().open_bi()).await;
             match stream_outcome {
                 Err(_) => return Err(CallError::TimedOut),
                 Ok(Ok(streams)) => return Ok((connection, streams)),
@@ -319,7 +349,9 @@ impl Peers {
         // Evict the least recently used slot if a new one would exceed the limit.
         if map.len() >= SLOTS_MAX && !map.contains_key(&key) {
             let candidates = map.iter().filter(|(_, slot)| slot.is_evictable());
-            let oldest = candidates.min_by_key(|(_, slot)| slot.used.load(Ordering::Relaxed)).map(|(key, _)| *key);
+            let oldest = candidates
+                .min_by_key(|(_, slot)| slot.used.load(Ordering::Relaxed))
+                .map(|(key, _)| *key);
             if let Some(oldest) = oldest {
                 map.remove(&oldest);
             }

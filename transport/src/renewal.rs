@@ -1,7 +1,7 @@
 //! Reloads the certificate of a running process, and warns before it expires.
 //!
-//! Every endpoint does this if its identity has a store: nodes, mounts and programs that use the client library. After a
-//! renewal, new requests use new connections.
+//! Every endpoint does this if its identity has a store: nodes, mounts and programs that use the
+//! client library. After a renewal, new requests use new connections.
 //!
 //! If the cluster signs its own certificates, a [`Renewer`] requests the new one.
 //!
@@ -28,7 +28,11 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Spawns the task that reloads `identity` from `store`.
-pub(crate) fn spawn_reload(world: World, identity: Identity, store: Arc<dyn IdentityStore>) -> OwnedTask<()> {
+pub(crate) fn spawn_reload(
+    world: World,
+    identity: Identity,
+    store: Arc<dyn IdentityStore>,
+) -> OwnedTask<()> {
     let scope = world.scope.clone();
     scope.spawn_restartable(TaskName::CertificateReload, move || {
         reload_periodically(world.clone(), identity.clone(), store.clone())
@@ -36,8 +40,13 @@ pub(crate) fn spawn_reload(world: World, identity: Identity, store: Arc<dyn Iden
 }
 
 /// Polls `store` for a renewed certificate, and warns about certificates that expire soon.
-async fn reload_periodically(world: World, identity: Identity, store: Arc<dyn IdentityStore>) -> Infallible {
-    // React only to changes in the store. The certificate in use may be newer than the stored one, if saving it failed.
+async fn reload_periodically(
+    world: World,
+    identity: Identity,
+    store: Arc<dyn IdentityStore>,
+) -> Infallible {
+    // React only to changes in the store. The certificate in use may be newer than the stored one,
+    // if saving it failed.
     let mut stored_chain = identity.chain();
     let mut failure = None;
     let mut last_warnings = Vec::new();
@@ -58,7 +67,8 @@ async fn reload_periodically(world: World, identity: Identity, store: Arc<dyn Id
         let store = store.clone();
         let Ok(outcome) = world.scope.blocking(move || store.load()).await else { continue };
         let renewal = outcome.and_then(|candidate| {
-            let is_new = candidate.chain() != stored_chain && identity.renew(&candidate, world.wall_clock.now())?;
+            let is_new = candidate.chain() != stored_chain
+                && identity.renew(&candidate, world.wall_clock.now())?;
             stored_chain = candidate.chain();
             Ok(is_new)
         });
@@ -74,10 +84,12 @@ async fn reload_periodically(world: World, identity: Identity, store: Arc<dyn Id
 /// Returns warnings if the local certificate or the authority's certificate expires soon.
 fn expiry_warnings(identity: &Identity, now: WallTime) -> Vec<String> {
     let advice = "replace it by a renewed one, which is used without a restart";
-    let local_warning = expiry_warning(&identity.peer().to_string(), identity.expires(), now, advice);
+    let local_warning =
+        expiry_warning(&identity.peer().to_string(), identity.expires(), now, advice);
 
     let advice = "create a new one, and issue all certificates again";
-    let authority_warning = expiry_warning("the authority", identity.authority_expires(), now, advice);
+    let authority_warning =
+        expiry_warning("the authority", identity.authority_expires(), now, advice);
 
     local_warning.into_iter().chain(authority_warning).collect()
 }
@@ -110,7 +122,9 @@ mod tests {
         let early = fixture.identity(Role::Client, "me");
         assert!(expiry_warnings(&early, fixture.world.wall_clock.now()).is_empty());
 
-        let only_warning = |identity: &Identity, now| <[String; 1]>::try_from(expiry_warnings(identity, now)).unwrap();
+        let only_warning = |identity: &Identity, now| {
+            <[String; 1]>::try_from(expiry_warnings(identity, now)).unwrap()
+        };
         assert!(only_warning(&early, early.expires())[0].contains("of client me expired at 20"));
 
         let soon = WallTime(early.authority_expires().0 - 1000);
@@ -127,7 +141,10 @@ mod tests {
         let key = tempfile::NamedTempFile::new().unwrap();
 
         let issue = || {
-            let issued = fixture.authority.issue(Role::Client, "me", YEAR, fixture.world.wall_clock.now()).unwrap();
+            let issued = fixture
+                .authority
+                .issue(Role::Client, "me", YEAR, fixture.world.wall_clock.now())
+                .unwrap();
             std::fs::write(&ca, fixture.authority.certificate_pem()).unwrap();
             std::fs::write(&certificate, issued.certificate_pem).unwrap();
             std::fs::write(&key, issued.key_pem).unwrap();

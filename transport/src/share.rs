@@ -1,13 +1,16 @@
-//! Limits how many permits of a pool one client can hold. A permit is the right to one request or connection.
+//! Limits how many permits of a pool one client can hold. A permit is the right to one request or
+//! connection.
 //!
-//! A client that holds its maximum (its share) waits or is refused, while other clients can still get the remaining
-//! permits. So a client that sends many requests, or does not read the responses, does not affect others.
+//! A client that holds its maximum (its share) waits or is refused, while other clients can still
+//! get the remaining permits. So a client that sends many requests, or does not read the responses,
+//! does not affect others.
 //!
-//! Clients are identified by the name in their certificate, so all connections of a client count together. Storage and
-//! metadata nodes have no such limit, because each node limits the requests that it sends. Memory: one small record for
-//! each client that holds a permit.
+//! Clients are identified by the name in their certificate, so all connections of a client count
+//! together. Storage and metadata nodes have no such limit, because each node limits the requests
+//! that it sends. Memory: one small record for each client that holds a permit.
 //!
-//! A gateway works for many users, so its share can be larger. It still leaves some permits to others.
+//! A gateway works for many users, so its share can be larger. It still leaves some permits to
+//! others.
 
 use crate::identity::PeerIdentity;
 use crate::lock::Mutex;
@@ -42,7 +45,8 @@ impl ClientShares {
         ClientShares { each_gateway: self.each.max(pool - pool / 8), ..self }
     }
 
-    /// Returns the semaphore that limits this client, or `None` if the peer is a node, which has no limit.
+    /// Returns the semaphore that limits this client, or `None` if the peer is a node, which has no
+    /// limit.
     #[must_use]
     pub fn of(&self, peer: &PeerIdentity) -> Option<Arc<Semaphore>> {
         if !peer.role.is_client() {
@@ -58,7 +62,8 @@ impl ClientShares {
     /// A signer gets as many permits as a client.
     #[must_use]
     pub fn of_signer(&self, signer: &Signer) -> Arc<Semaphore> {
-        // This key cannot collide with a client's or gateway's name, because those contain no spaces.
+        // This key cannot collide with a client's or gateway's name, because those contain no
+        // spaces.
         self.semaphore_for(&format!("signer {signer}"), self.each)
     }
 
@@ -94,7 +99,14 @@ mod tests {
         let gateway = shares.of(&peer(Role::Gateway, "anonymous")).unwrap();
         let user = shares.of(&peer(Role::Client, "anonymous")).unwrap();
 
-        let all = [gateway, user, shares.of_signer(&Signer::Anonymous), key("first"), key("second"), key("first")];
+        let all = [
+            gateway,
+            user,
+            shares.of_signer(&Signer::Anonymous),
+            key("first"),
+            key("second"),
+            key("first"),
+        ];
         let take_all = |share: &Arc<Semaphore>| share.forget_permits(usize::MAX);
         assert_eq!(all.each_ref().map(take_all), [14, 2, 2, 2, 2, 0]);
     }

@@ -1,10 +1,11 @@
 //! The TLS 1.3 configuration of QUIC connections. Both sides must have a certificate.
 //!
-//! A certificate is accepted if the authority signed it, if it is valid at the current time, and if it allows the use
-//! as server or client. The endpoint then reads the peer's identity from the certificate's name.
+//! A certificate is accepted if the authority signed it, if it is valid at the current time, and if
+//! it allows the use as server or client. The endpoint then reads the peer's identity from the
+//! certificate's name.
 //!
-//! Older TLS versions, server names, session resumption and early data are not supported. A resumed session would skip
-//! the check of the client's certificate, and early data can be replayed.
+//! Older TLS versions, server names, session resumption and early data are not supported. A resumed
+//! session would skip the check of the client's certificate, and early data can be replayed.
 
 use crate::identity::Identity;
 use crate::world::production::SystemEntropy;
@@ -14,12 +15,13 @@ use dfs_core::time::WallTime;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{
-    CryptoProvider, GetRandomFailed, KeyProvider, SecureRandom, WebPkiSupportedAlgorithms, ring, verify_tls13_signature,
+    CryptoProvider, GetRandomFailed, KeyProvider, SecureRandom, WebPkiSupportedAlgorithms, ring,
+    verify_tls13_signature,
 };
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{
-    ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert, VerifierBuilderError,
-    WebPkiClientVerifier,
+    ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert,
+    VerifierBuilderError, WebPkiClientVerifier,
 };
 use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
@@ -31,7 +33,8 @@ use webpki::ring as signature;
 /// The protocol name on which both sides must agree in the TLS handshake (ALPN).
 const ALPN: &[u8] = b"dfs/1";
 
-/// A placeholder for the server name that the QUIC library requires. The name is neither sent nor checked.
+/// A placeholder for the server name that the QUIC library requires. The name is neither sent nor
+/// checked.
 pub(crate) const SERVER_NAME: &str = "dfs";
 
 /// Returns the cryptographic algorithms for all connections, implemented by `ring`.
@@ -86,7 +89,10 @@ impl SecureRandom for SystemEntropy {
 struct RingKeys;
 
 impl KeyProvider for RingKeys {
-    fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, rustls::Error> {
+    fn load_private_key(
+        &self,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<Arc<dyn SigningKey>, rustls::Error> {
         ring::sign::any_supported_type(&key)
     }
 }
@@ -113,13 +119,23 @@ impl quinn::TimeSource for TlsClock {
 }
 
 /// Returns true if `chain` leads to one of the `roots`, and is valid for `role` at `now`.
-pub(crate) fn is_trusted(chain: &[CertificateDer<'_>], role: Role, roots: &RootCertStore, now: WallTime) -> bool {
+pub(crate) fn is_trusted(
+    chain: &[CertificateDer<'_>],
+    role: Role,
+    roots: &RootCertStore,
+    now: WallTime,
+) -> bool {
     let Some((leaf, intermediates)) = chain.split_first() else { return false };
     let Ok(leaf) = webpki::EndEntityCert::try_from(leaf) else { return false };
 
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
-    let usage = if role.is_client() { webpki::KeyUsage::client_auth() } else { webpki::KeyUsage::server_auth() };
-    leaf.verify_for_usage(SIGNATURES.all, &roots.roots, intermediates, now, usage, None, None).is_ok()
+    let usage = if role.is_client() {
+        webpki::KeyUsage::client_auth()
+    } else {
+        webpki::KeyUsage::server_auth()
+    };
+    leaf.verify_for_usage(SIGNATURES.all, &roots.roots, intermediates, now, usage, None, None)
+        .is_ok()
 }
 
 impl ResolvesServerCert for Identity {
@@ -144,14 +160,16 @@ pub(crate) fn server_config(
     clock: &Arc<dyn WallClock>,
 ) -> Result<ServerConfig, VerifierBuilderError> {
     let provider = Arc::new(provider());
-    let verifier = WebPkiClientVerifier::builder_with_provider(identity.roots(), provider.clone()).build()?;
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(identity.roots(), provider.clone()).build()?;
     let resolver = Arc::new(identity.clone());
 
-    let mut config = ServerConfig::builder_with_details(provider, Arc::new(TlsClock(clock.clone())))
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .expect("the provider has suites for TLS 1.3")
-        .with_client_cert_verifier(verifier)
-        .with_cert_resolver(resolver);
+    let mut config =
+        ServerConfig::builder_with_details(provider, Arc::new(TlsClock(clock.clone())))
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .expect("the provider has suites for TLS 1.3")
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(resolver);
 
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -162,15 +180,19 @@ pub(crate) fn server_config(
 /// Returns the TLS configuration for outgoing connections, with the local certificate.
 pub(crate) fn client_config(identity: &Identity, clock: &Arc<dyn WallClock>) -> ClientConfig {
     let provider = Arc::new(provider());
-    let verifier = ChainVerifier { roots: identity.roots(), algorithms: provider.signature_verification_algorithms };
+    let verifier = ChainVerifier {
+        roots: identity.roots(),
+        algorithms: provider.signature_verification_algorithms,
+    };
     let resolver = Arc::new(identity.clone());
 
-    let mut config = ClientConfig::builder_with_details(provider, Arc::new(TlsClock(clock.clone())))
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .expect("the provider has suites for TLS 1.3")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_cert_resolver(resolver);
+    let mut config =
+        ClientConfig::builder_with_details(provider, Arc::new(TlsClock(clock.clone())))
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .expect("the provider has suites for TLS 1.3")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_client_cert_resolver(resolver);
 
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = Resumption::disabled();
@@ -195,7 +217,13 @@ impl ServerCertVerifier for ChainVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let certificate = ParsedCertificate::try_from(certificate)?;
-        verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, now, self.algorithms.all)?;
+        verify_server_cert_signed_by_trust_anchor(
+            &certificate,
+            &self.roots,
+            intermediates,
+            now,
+            self.algorithms.all,
+        )?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -224,7 +252,8 @@ impl ServerCertVerifier for ChainVerifier {
 
 /// The key that signs stateless resets (RFC 9000, section 10.3.2).
 ///
-/// A restarted node uses resets to close the connections of its previous incarnation. The key is derived from the node's private key, so it survives restarts and resets cannot be forged.
+/// A restarted node uses resets to close the connections of its previous incarnation. The key is
+/// derived from the node's private key, so it survives restarts and resets cannot be forged.
 pub(crate) struct ResetKey {
     hkdf: &'static dyn rustls::crypto::tls13::Hkdf,
     key: rustls::crypto::tls13::OkmBlock,
@@ -232,9 +261,12 @@ pub(crate) struct ResetKey {
 
 impl ResetKey {
     pub(crate) fn of(identity: &Identity) -> ResetKey {
-        let suite = ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("it is a suite of TLS 1.3");
+        let suite =
+            ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("it is a suite of TLS 1.3");
         let hkdf = suite.hkdf_provider;
-        let key = hkdf.extract_from_secret(None, identity.key_bytes()).expand_block(&[b"dfs stateless reset"]);
+        let key = hkdf
+            .extract_from_secret(None, identity.key_bytes())
+            .expand_block(&[b"dfs stateless reset"]);
         ResetKey { hkdf, key }
     }
 }
@@ -255,11 +287,15 @@ impl quinn::crypto::HmacKey for ResetKey {
     }
 }
 
-/// Returns the configuration of a client that trusts the identity's authority but has no certificate.
+/// Returns the configuration of a client that trusts the identity's authority but has no
+/// certificate.
 #[cfg(test)]
 pub(crate) fn anonymous_client(identity: &Identity) -> quinn::ClientConfig {
     let provider = Arc::new(provider());
-    let verifier = ChainVerifier { roots: identity.roots(), algorithms: provider.signature_verification_algorithms };
+    let verifier = ChainVerifier {
+        roots: identity.roots(),
+        algorithms: provider.signature_verification_algorithms,
+    };
 
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])

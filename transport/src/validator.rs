@@ -1,7 +1,7 @@
 //! Refuses peers whose certificates have expired or are revoked, and closes their open connections.
 //!
-//! TLS checks a certificate once, in the handshake. The validator checks it again whenever the revocation list changes, and
-//! when it expires. It does so for incoming and outgoing connections.
+//! TLS checks a certificate once, in the handshake. The validator checks it again whenever the
+//! revocation list changes, and when it expires. It does so for incoming and outgoing connections.
 //!
 //! This module does not fetch the revocation list: each node passes it in. Clients have no list.
 
@@ -70,28 +70,47 @@ struct WatchedConnection {
 
 impl RevocationList {
     /// Checks that neither the peer nor the issuer of its certificate is revoked.
-    fn check_certificate(&self, certificate: &PeerCertificate, direction: Direction) -> Result<(), CertificateFault> {
+    fn check_certificate(
+        &self,
+        certificate: &PeerCertificate,
+        direction: Direction,
+    ) -> Result<(), CertificateFault> {
         self.check(&certificate.peer, certificate.key, direction)?;
 
-        let has_revoked_issuer = certificate.issuers.iter().any(|issuer| self.keys.contains(issuer));
+        let has_revoked_issuer =
+            certificate.issuers.iter().any(|issuer| self.keys.contains(issuer));
         let has_outdated_issuer = match (certificate.history, self.histories.last()) {
             (Some(issuer_history), Some(cutoff)) => issuer_history < *cutoff,
             _ => false,
         };
 
-        if has_revoked_issuer || has_outdated_issuer { Err(CertificateFault::Superseded) } else { Ok(()) }
+        if has_revoked_issuer || has_outdated_issuer {
+            Err(CertificateFault::Superseded)
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks that the peer's key and user are not revoked, and that it is not a removed node.
-    fn check(&self, peer: &PeerIdentity, key: KeyId, direction: Direction) -> Result<(), CertificateFault> {
-        // Revoking a user does not affect a gateway with the same name. Gateways are revoked by key.
+    fn check(
+        &self,
+        peer: &PeerIdentity,
+        key: KeyId,
+        direction: Direction,
+    ) -> Result<(), CertificateFault> {
+        // Revoking a user does not affect a gateway with the same name. Gateways are revoked by
+        // key.
         let is_user = matches!(peer.role, Role::Client | Role::Admin);
         if self.keys.contains(&key) || (is_user && self.users.contains(&peer.name)) {
             return Err(CertificateFault::Revoked);
         }
 
-        let is_removed = |node: NodeId| self.removed.contains(&node) && !self.members.contains(&node);
-        if peer.role == Role::Metadata && direction == Direction::Incoming && peer.node().is_some_and(is_removed) {
+        let is_removed =
+            |node: NodeId| self.removed.contains(&node) && !self.members.contains(&node);
+        if peer.role == Role::Metadata
+            && direction == Direction::Incoming
+            && peer.node().is_some_and(is_removed)
+        {
             return Err(CertificateFault::Removed);
         }
 
@@ -101,7 +120,12 @@ impl RevocationList {
 
 impl PeerValidator {
     pub(crate) fn new(clock: Arc<dyn WallClock>) -> PeerValidator {
-        PeerValidator { clock, peers: Mutex::default(), expires_soon: Notify::new(), refused_member: Notify::new() }
+        PeerValidator {
+            clock,
+            peers: Mutex::default(),
+            expires_soon: Notify::new(),
+            refused_member: Notify::new(),
+        }
     }
 
     /// Adds entries to the revocation list, and closes the connections that they apply to.
@@ -142,7 +166,8 @@ impl PeerValidator {
     /// Checks a certificate and its issuer against the revocation list.
     ///
     /// # Errors
-    /// The errors of [`PeerValidator::check`], or [`CertificateFault::Superseded`] if the issuer is revoked.
+    /// The errors of [`PeerValidator::check`], or [`CertificateFault::Superseded`] if the issuer is
+    /// revoked.
     pub fn check_certificate(&self, certificate: &PeerCertificate) -> Result<(), CertificateFault> {
         self.peers.lock().list.check_certificate(certificate, Direction::Incoming)
     }
@@ -161,7 +186,8 @@ impl PeerValidator {
         certificate: PeerCertificate,
         direction: Direction,
     ) -> Result<(), CertificateFault> {
-        let entry = WatchedConnection { connection: connection.downgrade(), certificate, direction };
+        let entry =
+            WatchedConnection { connection: connection.downgrade(), certificate, direction };
         let ValidatedPeers { list, connections } = &mut *self.peers.lock();
 
         match self.time_left(&entry, list) {
@@ -191,7 +217,8 @@ impl PeerValidator {
         }
     }
 
-    /// Closes the connections whose certificates are no longer valid. Returns the time until the next check.
+    /// Closes the connections whose certificates are no longer valid. Returns the time until the
+    /// next check.
     fn close_invalid(&self) -> Duration {
         let mut until_next_check = CHECK_INTERVAL;
         let mut invalid_connections = Vec::new();
@@ -222,7 +249,11 @@ impl PeerValidator {
     }
 
     /// Returns the time until a connection's certificate expires, or why it is already invalid.
-    fn time_left(&self, entry: &WatchedConnection, list: &RevocationList) -> Result<Duration, CertificateFault> {
+    fn time_left(
+        &self,
+        entry: &WatchedConnection,
+        list: &RevocationList,
+    ) -> Result<Duration, CertificateFault> {
         list.check_certificate(&entry.certificate, entry.direction)?;
 
         match entry.certificate.expires.0.saturating_sub(self.clock.now().0) {

@@ -1,15 +1,17 @@
-//! Interfaces to everything a node uses from its machine: tasks, threads, wall clock, randomness and sockets.
+//! Interfaces to everything a node uses from its machine: tasks, threads, wall clock, randomness
+//! and sockets.
 //!
-//! Production and simulation use different implementations of these interfaces. Timeouts and delays need no interface:
-//! all code uses tokio's clock, which a simulation controls.
+//! Production and simulation use different implementations of these interfaces. Timeouts and delays
+//! need no interface: all code uses tokio's clock, which a simulation controls.
 //!
-//! - [`Scope`] spawns all tasks of a node, reports their failures to their owners, and can end all of them at once.
+//! - [`Scope`] spawns all tasks of a node, reports their failures to their owners, and can end all
+//!   of them at once.
 //! - [`Stopwatch`] measures the time in which the process could run. Deadlines for peers use it.
-//! - [`Worker`] runs blocking jobs one after another: on a thread in production, in a task with simulated
-//!   delays in simulation.
+//! - [`Worker`] runs blocking jobs one after another: on a thread in production, in a task with
+//!   simulated delays in simulation.
 //! - [`TaskThread`] runs async tasks on another core.
-//! - [`WallClock`], [`Entropy`] and [`Network`] provide the date and time, randomness and sockets. No other code
-//!   accesses these.
+//! - [`WallClock`], [`Entropy`] and [`Network`] provide the date and time, randomness and sockets.
+//!   No other code accesses these.
 
 mod failure;
 mod injection;

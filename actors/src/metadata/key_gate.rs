@@ -1,6 +1,8 @@
 //! Records each key on first use, and blocks unknown keys after a recovery. See ADR 0054.
 //!
-//! The leader checks every request against the revocation list first, and then at this gate. The state machine decides whether to accept a key. The gate caches accepted keys. This is safe because only a recovery can reverse the decision, and a recovery restarts the process.
+//! The leader checks every request against the revocation list first, and then at this gate. The
+//! state machine decides whether to accept a key. The gate caches accepted keys. This is safe
+//! because only a recovery can reverse the decision, and a recovery restarts the process.
 
 use dfs_core::format::Behaviour;
 use dfs_core::id::{KeyId, NodeName, Role};
@@ -66,7 +68,8 @@ fn holder_of(peer: &PeerIdentity) -> KeyHolder {
 
 /// Returns true if a request must wait until the revocation lists are restored.
 ///
-/// After a recovery, the storage nodes send their revocation lists back to the leader. Meanwhile, nodes and hosts must be able to restart the cluster, but they cannot access files or add keys.
+/// After a recovery, the storage nodes send their revocation lists back to the leader. Meanwhile,
+/// nodes and hosts must be able to restart the cluster, but they cannot access files or add keys.
 fn waits_for_lists(sender: &Sender) -> bool {
     match sender.peer.role {
         Role::Client | Role::Admin | Role::Gateway => true,
@@ -84,25 +87,44 @@ impl KeyGate {
     }
 
     /// Describes a key and its certificate in the form that the state machine checks.
-    pub(crate) fn presented(&self, holder: KeyHolder, key: KeyId, signed_after: Option<WallTime>) -> PresentedKey {
-        let is_member =
-            self.raft.state().members.iter().any(|member| Some(NodeName::metadata(member.node)) == holder.node());
+    pub(crate) fn presented(
+        &self,
+        holder: KeyHolder,
+        key: KeyId,
+        signed_after: Option<WallTime>,
+    ) -> PresentedKey {
+        let is_member = self
+            .raft
+            .state()
+            .members
+            .iter()
+            .any(|member| Some(NodeName::metadata(member.node)) == holder.node());
         PresentedKey { key, holder, signed_after, is_member }
     }
 
     /// Checks the sender's key, and adds it to the cluster's list if it is new.
     ///
-    /// With `may_stay_unlisted`, an acceptable new key passes even if the Raft log cannot be written.
-    pub(crate) async fn check(&self, sender: &Sender, may_stay_unlisted: bool) -> Result<Passage, Refusal> {
-        // Joiners need no check here: an invitation's key is listed when it is created, and the renewal handler does its own check.
-        let asks_for_leader = sender.service == Service::Namespace && sender.method == WhoLeads::METHOD;
+    /// With `may_stay_unlisted`, an acceptable new key passes even if the Raft log cannot be
+    /// written.
+    pub(crate) async fn check(
+        &self,
+        sender: &Sender,
+        may_stay_unlisted: bool,
+    ) -> Result<Passage, Refusal> {
+        // Joiners need no check here: an invitation's key is listed when it is created, and the
+        // renewal handler does its own check.
+        let asks_for_leader =
+            sender.service == Service::Namespace && sender.method == WhoLeads::METHOD;
         if sender.peer.role == Role::Joiner || asks_for_leader {
             return Ok(Passage::Unchecked);
         }
 
-        // Only some requests of metadata nodes and hosts wait for the revocation lists. These bypass the cache, because the cached result may come from a request that did not have to wait.
+        // Only some requests of metadata nodes and hosts wait for the revocation lists. These
+        // bypass the cache, because the cached result may come from a request that did not have to
+        // wait.
         let is_cached = self.passed.lock().get(&sender.key) == Some(&sender.peer);
-        let bypasses_cache = matches!(sender.peer.role, Role::Metadata | Role::Host) && waits_for_lists(sender);
+        let bypasses_cache =
+            matches!(sender.peer.role, Role::Metadata | Role::Host) && waits_for_lists(sender);
         if is_cached && !bypasses_cache {
             return Ok(Passage::Listed);
         }
@@ -143,8 +165,10 @@ impl KeyGate {
             Ok::<_, MetadataError>(verdict)
         });
 
-        // A follower's state may be stale, so it redirects the sender to the leader instead of refusing the key.
-        let verdict = read.await.map_err(|refusal| self.raft.check_leadership().err().unwrap_or(refusal))?;
+        // A follower's state may be stale, so it redirects the sender to the leader instead of
+        // refusing the key.
+        let verdict =
+            read.await.map_err(|refusal| self.raft.check_leadership().err().unwrap_or(refusal))?;
         if verdict == KeyVerdict::Listed {
             return Ok(Passage::Listed);
         }
@@ -152,7 +176,8 @@ impl KeyGate {
         // The write returns false if the key must wait for an administrator to admit it.
         match self.raft.write(RecordKeyUse { presented }).await {
             Ok(true) if verdict == KeyVerdict::New => Ok(Passage::Listed),
-            // An administrator admitted the key after the read. Make the sender retry, which repeats all checks.
+            // An administrator admitted the key after the read. Make the sender retry, which
+            // repeats all checks.
             Ok(true) => Err(Refusal::Unavailable),
             Ok(false) => Err(Refusal::KeyNotAdmitted { key }),
             Err(Refusal::RecoveryNeeded | Refusal::Unavailable | Refusal::NotLeader { .. })
@@ -166,31 +191,46 @@ impl KeyGate {
 
     /// Keeps this metadata node's own key in the cluster's list. Never returns.
     ///
-    /// Raft messages bypass the gate, so a follower sends the leader an ordinary request to get its key listed.
+    /// Raft messages bypass the gate, so a follower sends the leader an ordinary request to get its
+    /// key listed.
     pub(crate) async fn list_own_key(self) -> Infallible {
         let mut states = self.raft.states();
         let mut listed_key = None;
 
         loop {
-            let ready = states.wait_for(|state| state.level.has(Behaviour::KeyAdmission) && state.leader.is_some());
-            let Ok(leader) = ready.await.map(|state| state.leader) else { return std::future::pending().await };
+            let ready = states.wait_for(|state| {
+                state.level.has(Behaviour::KeyAdmission) && state.leader.is_some()
+            });
+            let Ok(leader) = ready.await.map(|state| state.leader) else {
+                return std::future::pending().await;
+            };
 
             let key = self.endpoint.key_id();
             if let Some(leader) = leader
                 && listed_key != Some(key)
             {
                 let own_key = self.presented(holder_of(self.endpoint.identity()), key, None);
-                let destination =
-                    Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
+                let destination = Destination {
+                    address: leader.address,
+                    role: Role::Metadata,
+                    node: Some(leader.node),
+                };
                 let candidate = own_key.clone();
 
-                let is_listed = match self.raft.read_local(move |view| meta::judge_key(view, &candidate)).await {
+                let is_listed = match self
+                    .raft
+                    .read_local(move |view| meta::judge_key(view, &candidate))
+                    .await
+                {
                     Ok(KeyVerdict::Listed) => true,
                     _ if self.raft.is_leader() => self.judge(own_key, false, false).await.is_ok(),
                     _ => {
                         let peers = self.endpoint.peers();
                         let deadline = Instant::now() + OWN_KEY_PAUSE;
-                        peers.call(&destination, ConnectionClass::Control, &ShowTime {}, deadline).await.is_ok()
+                        peers
+                            .call(&destination, ConnectionClass::Control, &ShowTime {}, deadline)
+                            .await
+                            .is_ok()
                     }
                 };
                 listed_key = is_listed.then_some(key);

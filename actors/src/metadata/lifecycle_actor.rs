@@ -1,8 +1,11 @@
 //! `LifecycleActor`: applies the buckets' lifecycle rules.
 //!
-//! The rules expire objects, older versions and multipart uploads. On the leader, the actor's task scans all buckets page by page, and then pauses for [`LIFECYCLE_PAUSE_MS`]. A stale local read is harmless, because the state machine checks the rules again when it applies an entry.
+//! The rules expire objects, older versions and multipart uploads. On the leader, the actor's task
+//! scans all buckets page by page, and then pauses for [`LIFECYCLE_PAUSE_MS`]. A stale local read
+//! is harmless, because the state machine checks the rules again when it applies an entry.
 //!
-//! The actor owns only the scan's position, and receives no messages. No other actor needs it, so it starts late in the metadata node's supervision tree.
+//! The actor owns only the scan's position, and receives no messages. No other actor needs it, so
+//! it starts late in the metadata node's supervision tree.
 
 use dfs_core::limit::LIFECYCLE_PAUSE_MS;
 use dfs_core::meta::LifecyclePass;
@@ -48,7 +51,10 @@ impl Actor for LifecycleActor {
         _: ActorRef<LifecycleMessage>,
         arguments: LifecycleArguments,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
-        Ok(arguments.scope.clone().spawn_permanent(TaskName::Lifecycle, expire_regularly(arguments)))
+        Ok(arguments
+            .scope
+            .clone()
+            .spawn_permanent(TaskName::Lifecycle, expire_regularly(arguments)))
     }
 }
 
@@ -70,7 +76,10 @@ async fn expire_regularly(arguments: LifecycleArguments) -> Infallible {
 }
 
 /// Runs the rest of a pass. If a page fails, its objects expire in the next pass.
-async fn finish_pass(arguments: &LifecycleArguments, pass: &mut LifecyclePass) -> Result<(), Refusal> {
+async fn finish_pass(
+    arguments: &LifecycleArguments,
+    pass: &mut LifecyclePass,
+) -> Result<(), Refusal> {
     let LifecycleArguments { raft, wall_clock, .. } = arguments;
     loop {
         raft.check_leadership()?;
@@ -79,8 +88,11 @@ async fn finish_pass(arguments: &LifecycleArguments, pass: &mut LifecyclePass) -
         let mut cursor = std::mem::take(pass);
         let now = raft.cluster_time();
         let wall_time = wall_clock.now();
-        let (expired, next_cursor) =
-            raft.read_local(move |view| cursor.advance(view, now, wall_time).map(|expired| (expired, cursor))).await?;
+        let (expired, next_cursor) = raft
+            .read_local(move |view| {
+                cursor.advance(view, now, wall_time).map(|expired| (expired, cursor))
+            })
+            .await?;
         let Some(expired) = expired else { return Ok(()) };
         *pass = next_cursor;
 

@@ -1,15 +1,18 @@
 //! `NamespaceActor`: serves client requests about files, directories and the cluster.
 //!
-//! The actor has no data of its own: the Raft engine stores the metadata. Each request runs in its own task, which uses
-//! the Raft engine and the `NodeWatcher`. In the supervision tree of a metadata node, the actor starts after the
-//! `NodeWatcher`. It serves up to [`METADATA_REQUESTS_MAX`] requests at the same time, and up to
-//! [`METADATA_REQUESTS_PER_CLIENT_MAX`] for one client or access key. Long results are divided into pages.
+//! The actor has no data of its own: the Raft engine stores the metadata. Each request runs in its
+//! own task, which uses the Raft engine and the `NodeWatcher`. In the supervision tree of a
+//! metadata node, the actor starts after the `NodeWatcher`. It serves up to
+//! [`METADATA_REQUESTS_MAX`] requests at the same time, and up to
+//! [`METADATA_REQUESTS_PER_CLIENT_MAX`] for one client or access key. Long results are divided into
+//! pages.
 //!
-//! The leader sends keep-alives while it works on a request. If a client cannot reach the leader, a follower forwards its requests.
+//! The leader sends keep-alives while it works on a request. If a client cannot reach the leader, a
+//! follower forwards its requests.
 //!
-//! Before a read, the leader confirms with a majority that it still leads (read index, section 6.4 of Ongaro's
-//! dissertation on Raft). This makes reads linearizable. The leader also chooses the storage nodes for new chunks,
-//! because only the leader knows which nodes are healthy.
+//! Before a read, the leader confirms with a majority that it still leads (read index, section 6.4
+//! of Ongaro's dissertation on Raft). This makes reads linearizable. The leader also chooses the
+//! storage nodes for new chunks, because only the leader knows which nodes are healthy.
 
 mod access;
 mod access_key;
@@ -166,7 +169,8 @@ impl NamespaceServer {
         let raft = &self.raft;
         let client = &caller;
         if audit::is_enabled() {
-            inbound.key_user = inbound.exchange.keep_alive_while(Box::pin(raft.key_user(client))).await;
+            inbound.key_user =
+                inbound.exchange.keep_alive_while(Box::pin(raft.key_user(client))).await;
         }
 
         // Check that the sender may make this request.
@@ -175,7 +179,8 @@ impl NamespaceServer {
             let is_diagnostic = DIAGNOSTIC_METHODS.contains(&inbound.method);
             if !is_diagnostic {
                 raft.check_history()?;
-                // Wait until the previous leader's entries are applied: one of them may revoke the sender's key.
+                // Wait until the previous leader's entries are applied: one of them may revoke the
+                // sender's key.
                 raft.settle().await?;
             }
 
@@ -198,7 +203,8 @@ impl NamespaceServer {
         if let Some(seen) = inbound.seen
             && let Err(refusal) = raft.leader_time().and_then(|now| seen.check_recent(now))
         {
-            // Refuse without an entry in the audit log: this refusal is how a gateway learns the leader's time.
+            // Refuse without an entry in the audit log: this refusal is how a gateway learns the
+            // leader's time.
             return drop(inbound.exchange.refuse(refusal).await);
         }
 
@@ -208,7 +214,9 @@ impl NamespaceServer {
 
         self.note_old_client(&inbound);
         let reply = match self.start_reply(&inbound, client) {
-            Ok(reply) => inbound.exchange.keep_alive_while(timeout_at(inbound.deadline, reply)).await,
+            Ok(reply) => {
+                inbound.exchange.keep_alive_while(timeout_at(inbound.deadline, reply)).await
+            }
             Err(refusal) => Ok(Err(refusal)),
         };
 
@@ -222,6 +230,11 @@ impl NamespaceServer {
 
 /// Records a refusal in the audit log, and sends it to the client.
 async fn refuse(inbound: InboundRequest, refusal: Refusal) {
-    audit::record_refusal(&caller_of(&inbound), inbound.key_user.as_deref(), NAMESPACE.name(inbound.method), &refusal);
+    audit::record_refusal(
+        &caller_of(&inbound),
+        inbound.key_user.as_deref(),
+        NAMESPACE.name(inbound.method),
+        &refusal,
+    );
     drop(inbound.exchange.refuse(refusal).await);
 }

@@ -1,11 +1,13 @@
 //! `NodeWatcher`: tracks the health of the storage nodes while this metadata node is the leader.
 //!
-//! The actor receives registrations, heartbeats and inventories of storage nodes, and replies to the `NamespaceActor` when that
-//! needs healthy nodes. Its records ([`HealthTracker`]) are in memory only, and start empty whenever this node becomes
-//! leader. The actor passes the health of the nodes to the `RepairScheduler`. In the supervision tree of a metadata
-//! node, it starts after the `RaftActor`. It keeps a small record per storage node.
+//! The actor receives registrations, heartbeats and inventories of storage nodes, and replies to
+//! the `NamespaceActor` when that needs healthy nodes. Its records ([`HealthTracker`]) are in
+//! memory only, and start empty whenever this node becomes leader. The actor passes the health of
+//! the nodes to the `RepairScheduler`. In the supervision tree of a metadata node, it starts after
+//! the `RaftActor`. It keeps a small record per storage node.
 //!
-//! The actor also frees the space of deleted files ([`FreedSpace`]), drains nodes with failing disks, and writes events.
+//! The actor also frees the space of deleted files ([`FreedSpace`]), drains nodes with failing
+//! disks, and writes events.
 //!
 //! Metadata nodes never connect to storage nodes. They learn about them only through heartbeats.
 
@@ -47,7 +49,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The maximum number of registrations, heartbeats and inventories that are served at the same time.
+/// The maximum number of registrations, heartbeats and inventories that are served at the same
+/// time.
 const MEMBERSHIP_REQUESTS_MAX: usize = 4096;
 /// How long a new leader waits before it tries again to confirm its leadership.
 const BARRIER_RETRY: Duration = Duration::from_millis(200);
@@ -83,7 +86,8 @@ pub enum WatcherMessage {
 pub struct ReceivedHeartbeat {
     /// The storage node that sent the heartbeat.
     pub node: NodeId,
-    /// The number that the sender's process got when it registered. Each new process gets a higher one.
+    /// The number that the sender's process got when it registered. Each new process gets a higher
+    /// one.
     pub incarnation: Incarnation,
     /// The disk space and current work of the sender.
     pub load: StorageLoad,
@@ -118,7 +122,11 @@ impl WatcherHandle {
     ///
     /// # Errors
     /// Returns an error if the `NodeWatcher` is restarting, or did not reply by `deadline`.
-    pub async fn status(&self, nodes: Vec<NodeId>, deadline: Instant) -> Result<Vec<NodeStatus>, AskError> {
+    pub async fn status(
+        &self,
+        nodes: Vec<NodeId>,
+        deadline: Instant,
+    ) -> Result<Vec<NodeStatus>, AskError> {
         self.0.ask(|port| WatcherMessage::Status(nodes, port), deadline).await
     }
 
@@ -190,23 +198,31 @@ struct Leadership {
 impl WatcherState {
     /// Resets the health records, and starts the tasks that run only on the leader.
     fn became_leader(&mut self, settings: ClusterSettings, me: &ActorRef<WatcherMessage>) {
-        // Reset the repair scheduler: this node may have lost and regained the leadership without the watcher noticing.
+        // Reset the repair scheduler: this node may have lost and regained the leadership without
+        // the watcher noticing.
         self.arguments.repair.deposed();
         let tracker = HealthTracker::new(settings.clone(), self.started.elapsed());
 
         let WatcherArguments { scope, raft, freed, events, .. } = &self.arguments;
-        let polling = scope.spawn_permanent(TaskName::NodeHealth, poll_registered(raft.clone(), me.clone()));
-        let reclaiming = scope.spawn_permanent(TaskName::SpaceReclaim, freed.clone().reclaim(raft.clone()));
+        let polling =
+            scope.spawn_permanent(TaskName::NodeHealth, poll_registered(raft.clone(), me.clone()));
+        let reclaiming =
+            scope.spawn_permanent(TaskName::SpaceReclaim, freed.clone().reclaim(raft.clone()));
 
         let leadership = raft.leadership();
         if let Some(leader) = leadership.leader {
             events.add(Decision::LeaderElected { leader: leader.node, term: leadership.term });
         }
-        let recording = scope.spawn_permanent(TaskName::EventLog, events.clone().write(raft.clone()));
+        let recording =
+            scope.spawn_permanent(TaskName::EventLog, events.clone().write(raft.clone()));
 
         self.leadership = Some(Leadership {
             tracker,
-            traffic: TrafficTracker::new(leadership.term, raft.cluster_time(), self.started.elapsed()),
+            traffic: TrafficTracker::new(
+                leadership.term,
+                raft.cluster_time(),
+                self.started.elapsed(),
+            ),
             settings,
             disk_errors: DiskErrors::default(),
             draining: None,
@@ -220,14 +236,17 @@ impl WatcherState {
     fn update(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         let Some(Leadership { tracker, .. }) = &mut self.leadership else { return };
 
-        for (node, change) in tracker.update(nodes, self.started.elapsed(), self.arguments.raft.cluster_time()) {
+        for (node, change) in
+            tracker.update(nodes, self.started.elapsed(), self.arguments.raft.cluster_time())
+        {
             let HealthChange { from, to, cause, .. } = change;
             // A new leader's first heartbeat from a node is not worth an event.
             if (from, to) != (Health::Unknown, Health::Alive) {
                 self.arguments.events.add(Decision::HealthChanged { node, change });
             }
 
-            // The `name` exempts these lines from repeat suppression, so every change of a flapping node is logged.
+            // The `name` exempts these lines from repeat suppression, so every change of a flapping
+            // node is logged.
             if matches!(to, Health::Suspect | Health::Dead) {
                 tracing::warn!(name: "health_change", %cause, "storage node {node} changed from {from} to {to}");
             } else {
@@ -238,7 +257,9 @@ impl WatcherState {
 
     /// Sends all nodes' health to the `RepairScheduler`, and drains a node with a failing disk.
     fn report(&mut self, nodes: &StorageNodes) {
-        let Some(Leadership { tracker, settings, disk_errors, draining, .. }) = &mut self.leadership else {
+        let Some(Leadership { tracker, settings, disk_errors, draining, .. }) =
+            &mut self.leadership
+        else {
             return;
         };
 
@@ -282,7 +303,8 @@ impl WatcherState {
             && let Some((node, errors)) = disk_errors.node_to_drain(&nodes, settings)
         {
             let task = drain(self.arguments.clone(), node, errors);
-            *draining = Some(self.arguments.scope.spawn_transient(TaskName::AutomaticDrain, task).owned());
+            *draining =
+                Some(self.arguments.scope.spawn_transient(TaskName::AutomaticDrain, task).owned());
         }
 
         self.arguments.repair.observed(Observation {
@@ -304,12 +326,18 @@ impl Actor for NodeWatcher {
         me: ActorRef<WatcherMessage>,
         arguments: WatcherArguments,
     ) -> Result<WatcherState, ActorProcessingErr> {
-        // If the watcher restarts while this node is the leader, the `RepairScheduler` must start over too.
+        // If the watcher restarts while this node is the leader, the `RepairScheduler` must start
+        // over too.
         arguments.repair.deposed();
 
         let following = follow_leadership(arguments.raft.clone(), me);
         let following = arguments.scope.spawn_permanent(TaskName::Leadership, following);
-        Ok(WatcherState { arguments, started: Instant::now(), leadership: None, _following: following })
+        Ok(WatcherState {
+            arguments,
+            started: Instant::now(),
+            leadership: None,
+            _following: following,
+        })
     }
 
     async fn handle(
@@ -321,13 +349,18 @@ impl Actor for NodeWatcher {
         let now = state.started.elapsed();
         let mut tracker = state.leadership.as_mut().map(|leadership| &mut leadership.tracker);
         if let Some(gap) = tracker.as_mut().and_then(|tracker| tracker.advance(now)) {
-            tracing::warn!(?gap, "this process was paused; the gap is not counted as silence of storage nodes");
+            tracing::warn!(
+                ?gap,
+                "this process was paused; the gap is not counted as silence of storage nodes"
+            );
         }
 
         match (message, tracker) {
             (WatcherMessage::Serve(admitted), _) => {
                 let arguments = state.arguments.clone();
-                admitted.serve(&state.arguments.scope, |inbound| async move { arguments.serve(inbound, &me).await });
+                admitted.serve(&state.arguments.scope, |inbound| async move {
+                    arguments.serve(inbound, &me).await
+                });
             }
             (WatcherMessage::BecameLeader(settings), _) => state.became_leader(settings, &me),
             (WatcherMessage::LostLeadership, _) => {
@@ -342,7 +375,8 @@ impl Actor for NodeWatcher {
                 }
             }
             (WatcherMessage::Heartbeat(heartbeat), Some(tracker)) => {
-                let ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached } = heartbeat;
+                let ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached } =
+                    heartbeat;
                 tracker.record_heartbeat(node, incarnation, load, leaving, now);
                 tracker.record_slow_peers(node, slow, now);
                 tracker.record_unreached(node, &unreached, now);
@@ -357,17 +391,22 @@ impl Actor for NodeWatcher {
                 state.report(&nodes);
             }
             (WatcherMessage::Candidates(nodes, port), tracker) => {
-                let _ = port.send(tracker.map_or_else(Vec::new, |tracker| tracker.candidates(nodes, now)));
+                let _ = port
+                    .send(tracker.map_or_else(Vec::new, |tracker| tracker.candidates(nodes, now)));
             }
             (WatcherMessage::Probed(node, port), tracker) => {
-                let _ = port.send(tracker.map_or_else(Vec::new, |tracker| tracker.probed_by(node, now)));
+                let _ = port
+                    .send(tracker.map_or_else(Vec::new, |tracker| tracker.probed_by(node, now)));
             }
             (WatcherMessage::Status(nodes, port), tracker) => {
-                let status = |node| tracker.as_ref().map(|tracker| tracker.status(node, now)).unwrap_or_default();
+                let status = |node| {
+                    tracker.as_ref().map(|tracker| tracker.status(node, now)).unwrap_or_default()
+                };
                 let _ = port.send(nodes.into_iter().map(status).collect());
             }
             (WatcherMessage::Traffic(port), _) => {
-                let sample = state.leadership.as_ref().map(|leadership| leadership.traffic.sample(now));
+                let sample =
+                    state.leadership.as_ref().map(|leadership| leadership.traffic.sample(now));
                 let _ = port.send(sample.unwrap_or_default());
             }
             (WatcherMessage::SettingsChanged(_) | WatcherMessage::Heartbeat(_), None) => {}
@@ -392,11 +431,15 @@ async fn drain(arguments: WatcherArguments, node: NodeId, errors: u64) {
     };
 
     if raft.write(key.of(SetNodeMode { node, mode: NodeMode::Draining })).await.is_ok() {
-        tracing::warn!("{} is draining: its disk had {errors} errors within a day", NodeName::storage(node));
+        tracing::warn!(
+            "{} is draining: its disk had {errors} errors within a day",
+            NodeName::storage(node)
+        );
         events.add(Decision::DiskFailing { node, errors });
     }
 
-    // Keep the task alive until the watcher has seen the new mode, so that its next decision takes this drain into account.
+    // Keep the task alive until the watcher has seen the new mode, so that its next decision takes
+    // this drain into account.
     sleep(2 * HEALTH_INTERVAL).await;
 }
 
@@ -436,7 +479,8 @@ async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> &'
                 }
             }
             _ => {
-                // This read waits until the new leader has applied everything that earlier leaders committed.
+                // This read waits until the new leader has applied everything that earlier leaders
+                // committed.
                 if let Ok(Some((_, settings))) = raft.look_up(|view| meta::cluster(view)).await {
                     tracing::info!(term, "this node is the metadata leader");
                     leadership = Some((term, settings.clone()));
@@ -449,7 +493,11 @@ async fn follow_leadership(raft: RaftHandle, me: ActorRef<WatcherMessage>) -> &'
 
         // Wait for the Raft state to change. If the read failed, retry soon even without a change.
         let change = states.changed();
-        let result = if needs_retry { timeout(BARRIER_RETRY, change).await.unwrap_or(Ok(())) } else { change.await };
+        let result = if needs_retry {
+            timeout(BARRIER_RETRY, change).await.unwrap_or(Ok(()))
+        } else {
+            change.await
+        };
         if result.is_err() {
             return "the Raft engine no longer reports its state";
         }

@@ -1,9 +1,13 @@
 //! `RaftActor`: serves Raft requests, and makes the node exit if the Raft engine fails.
 //!
-//! The actor receives requests from other metadata nodes. It is the first child in the metadata node's supervision tree, because all other actors need the Raft engine. A failed engine cannot restart within the process. The actor therefore fails after every restart, until it reaches the supervisor's restart limit and the node exits with the reason. At most `RAFT_REQUESTS_MAX` requests run at the same time.
+//! The actor receives requests from other metadata nodes. It is the first child in the metadata
+//! node's supervision tree, because all other actors need the Raft engine. A failed engine cannot
+//! restart within the process. The actor therefore fails after every restart, until it reaches the
+//! supervisor's restart limit and the node exits with the reason. At most `RAFT_REQUESTS_MAX`
+//! requests run at the same time.
 //!
-//! Cluster time is a clock that all metadata nodes share through the Raft log. While the stored metadata contains
-//! deadlines, the leader writes the time to the log every ten seconds.
+//! Cluster time is a clock that all metadata nodes share through the Raft log. While the stored
+//! metadata contains deadlines, the leader writes the time to the log every ten seconds.
 
 use crate::metadata::key_gate::KeyGate;
 use crate::metadata::revocation_follower::RevocationFollower;
@@ -69,12 +73,18 @@ impl Actor for RaftActor {
         _: ActorRef<RaftMessage>,
         RaftArguments { scope, raft, endpoint, revocations, keys }: RaftArguments,
     ) -> Result<RaftActorState, ActorProcessingErr> {
-        // Load the revocation list before the listener starts, so that it never accepts a revoked peer. If this fails, the `follow` task retries.
+        // Load the revocation list before the listener starts, so that it never accepts a revoked
+        // peer. If this fails, the `follow` task retries.
         let _ = revocations.catch_up().await;
 
         let tasks = [
-            scope.spawn_permanent(TaskName::RaftHealth, until_unusable(raft.clone(), endpoint.clone())),
-            scope.spawn_transient(TaskName::ClusterId, learn_cluster(raft.clone(), endpoint)).owned(),
+            scope.spawn_permanent(
+                TaskName::RaftHealth,
+                until_unusable(raft.clone(), endpoint.clone()),
+            ),
+            scope
+                .spawn_transient(TaskName::ClusterId, learn_cluster(raft.clone(), endpoint))
+                .owned(),
             scope.spawn_permanent(TaskName::Revocations, revocations.follow()),
             scope.spawn_permanent(TaskName::KeyRegistration, keys.list_own_key()),
             scope.spawn_permanent(TaskName::ClusterTime, tick(raft.clone())),

@@ -1,17 +1,20 @@
 //! `RepairScheduler`: finds chunks with missing replicas, and orders nodes to make new ones.
 //!
-//! The actor runs on the metadata leader. It tracks the groups of chunks to read ([`ScanSchedule`]), the groups that
-//! need repair ([`RepairBacklog`]), the orders in progress ([`OrderLeases`]), and the orders that wait for the next
-//! heartbeat of their storage node ([`OrderOutbox`]). All this is in memory only. After a failover, the next leader
-//! starts over. That may repeat orders, which is harmless.
+//! The actor runs on the metadata leader. It tracks the groups of chunks to read
+//! ([`ScanSchedule`]), the groups that need repair ([`RepairBacklog`]), the orders in progress
+//! ([`OrderLeases`]), and the orders that wait for the next heartbeat of their storage node
+//! ([`OrderOutbox`]). All this is in memory only. After a failover, the next leader starts over.
+//! That may repeat orders, which is harmless.
 //!
-//! Every second, the `NodeWatcher` sends the health of all storage nodes. When a node has finished an order, its
-//! heartbeat contains a receipt, which is stored in the Raft log and then passed to this actor. Groups are read in
-//! rounds, one task at a time. A round reads at most three times [`REPAIR_PAGE_MAX`] groups. The reply to a heartbeat
-//! contains at most [`ORDERS_PER_HEARTBEAT_MAX`](dfs_core::limit::ORDERS_PER_HEARTBEAT_MAX) orders. In the supervision
-//! tree of a metadata node, the actor starts before the `NodeWatcher`.
+//! Every second, the `NodeWatcher` sends the health of all storage nodes. When a node has finished
+//! an order, its heartbeat contains a receipt, which is stored in the Raft log and then passed to
+//! this actor. Groups are read in rounds, one task at a time. A round reads at most three times
+//! [`REPAIR_PAGE_MAX`] groups. The reply to a heartbeat contains at most
+//! [`ORDERS_PER_HEARTBEAT_MAX`](dfs_core::limit::ORDERS_PER_HEARTBEAT_MAX) orders. In the
+//! supervision tree of a metadata node, the actor starts before the `NodeWatcher`.
 //!
-//! The decisions are made in `dfs_core::repair`. It plans new replicas, its [`Balancer`] chooses replicas to move or delete, and its [`Converter`] chooses groups for erasure coding.
+//! The decisions are made in `dfs_core::repair`. It plans new replicas, its [`Balancer`] chooses
+//! replicas to move or delete, and its [`Converter`] chooses groups for erasure coding.
 
 mod announcer;
 mod round;
@@ -23,13 +26,15 @@ use dfs_core::health::Problem;
 use dfs_core::id::{ChunkId, NodeId};
 use dfs_core::limit::REPAIR_PAGE_MAX;
 use dfs_core::repair::{
-    Balancer, ChunkExplanation, ClusterView, Converter, DegradedBlobs, GroupFacts, GroupId, HostLayout, KnownNodes,
-    NodeFacts, OrderLeases, OrderOutbox, RepairBacklog, RepairSummary, ScanSchedule, SpreadSummary, assess, explain,
-    needs_six_hosts, plan,
+    Balancer, ChunkExplanation, ClusterView, Converter, DegradedBlobs, GroupFacts, GroupId,
+    HostLayout, KnownNodes, NodeFacts, OrderLeases, OrderOutbox, RepairBacklog, RepairSummary,
+    ScanSchedule, SpreadSummary, assess, explain, needs_six_hosts, plan,
 };
 use dfs_core::settings::ClusterSettings;
 use dfs_core::task::TaskName;
-use dfs_core::wire::membership::{CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt};
+use dfs_core::wire::membership::{
+    CopyReason, InventoryRecord, Order, OrderMark, OrderOutcome, Receipt,
+};
 use dfs_core::wire::metadata::{Health, NodeMode};
 use dfs_engine::raft::RaftHandle;
 use dfs_supervision::slot::{ActorSlot, AskError};
@@ -169,21 +174,32 @@ impl RepairHandle {
 
     /// Corrects receipts (results of repair orders) before they are written to the Raft log.
     ///
-    /// A new replica may replace another node's replica only if that node is dead, is draining or has lost its data. Otherwise the corrected receipt adds the new replica and keeps the old one.
+    /// A new replica may replace another node's replica only if that node is dead, is draining or
+    /// has lost its data. Otherwise the corrected receipt adds the new replica and keeps the old
+    /// one.
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
-    pub async fn judge(&self, receipts: Vec<Receipt>, deadline: Instant) -> Result<Vec<Receipt>, AskError> {
+    pub async fn judge(
+        &self,
+        receipts: Vec<Receipt>,
+        deadline: Instant,
+    ) -> Result<Vec<Receipt>, AskError> {
         self.slot.ask(|port| RepairMessage::Judge(receipts, port), deadline).await
     }
 
     /// Returns the live, active nodes whose replicas count when `node` deletes surplus ones.
     ///
-    /// The set is empty while repair is copying chunks to `node`, so that the node does not undo that work.
+    /// The set is empty while repair is copying chunks to `node`, so that the node does not undo
+    /// that work.
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
-    pub async fn alive_without_copies_to(&self, node: NodeId, deadline: Instant) -> Result<OtherNodes, AskError> {
+    pub async fn alive_without_copies_to(
+        &self,
+        node: NodeId,
+        deadline: Instant,
+    ) -> Result<OtherNodes, AskError> {
         self.slot.ask(|port| RepairMessage::Alive(node, port), deadline).await
     }
 
@@ -191,13 +207,18 @@ impl RepairHandle {
     ///
     /// # Errors
     /// Returns an error if the scheduler is restarting, or did not reply by `deadline`.
-    pub async fn summary(&self, layout: HostLayout, deadline: Instant) -> Result<RepairStatus, AskError> {
+    pub async fn summary(
+        &self,
+        layout: HostLayout,
+        deadline: Instant,
+    ) -> Result<RepairStatus, AskError> {
         self.slot.ask(|port| RepairMessage::Summary(layout, port), deadline).await
     }
 
     /// Notifies the scheduler that a storage node's receipts are now in the Raft log.
     ///
-    /// If the scheduler is restarting, the message is lost. Its next scan then finds the new replicas.
+    /// If the scheduler is restarting, the message is lost. Its next scan then finds the new
+    /// replicas.
     pub fn recorded(&self, node: NodeId, receipts: Vec<Receipt>) {
         let _ = self.slot.cast(RepairMessage::Recorded(node, receipts));
     }
@@ -282,30 +303,43 @@ impl RepairProgress {
             return BackgroundScans::default();
         }
 
-        BackgroundScans { rebalancing: self.balancer.next_page(), coding: self.converter.next_page() }
+        BackgroundScans {
+            rebalancing: self.balancer.next_page(),
+            coding: self.converter.next_page(),
+        }
     }
 
     /// Estimates how long repair will take at the rate of the current busy period.
-    fn time_remaining(&self, nodes: &KnownNodes, backlog_bytes: u64, now: Duration) -> Option<Duration> {
+    fn time_remaining(
+        &self,
+        nodes: &KnownNodes,
+        backlog_bytes: u64,
+        now: Duration,
+    ) -> Option<Duration> {
         let period = self.busy_period?;
         let copied_bytes = self.bytes_made.saturating_sub(period.bytes_before);
         if copied_bytes == 0 {
             return None;
         }
 
-        // A full backlog holds only part of the work. In that case, estimate the total from the data on dead and draining nodes, all of which must be copied.
+        // A full backlog holds only part of the work. In that case, estimate the total from the
+        // data on dead and draining nodes, all of which must be copied.
         let mut remaining_bytes = backlog_bytes;
         if self.backlog.is_full() {
             let is_leaving = |node: &&NodeFacts| match node.mode {
                 NodeMode::Active => node.health == Health::Dead && !node.is_awaited,
                 mode => !mode.stays(),
             };
-            let leaving_bytes: u64 = nodes.values().filter(is_leaving).map(|node| node.chunk_bytes).sum();
+            let leaving_bytes: u64 =
+                nodes.values().filter(is_leaving).map(|node| node.chunk_bytes).sum();
             remaining_bytes = remaining_bytes.max(leaving_bytes.saturating_sub(copied_bytes));
         }
 
         let elapsed = now.saturating_sub(period.started_at);
-        Duration::try_from_secs_f64(elapsed.as_secs_f64() * remaining_bytes as f64 / copied_bytes as f64).ok()
+        Duration::try_from_secs_f64(
+            elapsed.as_secs_f64() * remaining_bytes as f64 / copied_bytes as f64,
+        )
+        .ok()
     }
 }
 
@@ -328,15 +362,29 @@ impl RepairState {
         progress.orders_failed += progress.leases.expire(&observation.nodes, now) as u64;
 
         progress.schedule.observe(&observation.nodes);
-        let hosts = observation.nodes.iter().map(|(node, facts)| (*node, facts.domains, facts.mode.stays()));
-        progress.schedule.observe_layout(HostLayout::new(hosts, observation.settings.write_domains_max));
+        let hosts = observation
+            .nodes
+            .iter()
+            .map(|(node, facts)| (*node, facts.domains, facts.mode.stays()));
+        progress
+            .schedule
+            .observe_layout(HostLayout::new(hosts, observation.settings.write_domains_max));
         progress.outbox.observe(&observation.nodes);
         progress.balancer.observe(&observation.nodes, &observation.settings, &progress.leases, now);
-        progress.converter.observe(&observation.nodes, &observation.settings, observation.backed_up, now);
-        self.arguments.handle.awaits_backup.store(progress.converter.awaits_backup(), Ordering::Relaxed);
+        progress.converter.observe(
+            &observation.nodes,
+            &observation.settings,
+            observation.backed_up,
+            now,
+        );
+        self.arguments
+            .handle
+            .awaits_backup
+            .store(progress.converter.awaits_backup(), Ordering::Relaxed);
 
         // A change in the nodes may unblock repairs, so check the whole backlog again.
-        if progress.observation.as_ref().is_none_or(|previous| has_changed(previous, &observation)) {
+        if progress.observation.as_ref().is_none_or(|previous| has_changed(previous, &observation))
+        {
             progress.backlog.hurry_all(now);
         }
         progress.observation = Some(observation);
@@ -379,7 +427,8 @@ impl RepairState {
             let round = RepairRound::read(&arguments, due, page, scans).await;
             let _ = me.send_message(RepairMessage::Read(Box::new(round)));
         };
-        progress.reading = Some(self.arguments.scope.spawn_transient(TaskName::RepairScan, reading).owned());
+        progress.reading =
+            Some(self.arguments.scope.spawn_transient(TaskName::RepairScan, reading).owned());
     }
 
     /// Plans the repair of a round's groups, and queues orders for the storage nodes.
@@ -387,7 +436,9 @@ impl RepairState {
         let now = self.now();
         let progress = &mut self.progress;
         progress.reading = None;
-        let (Some(observation), Some(contents)) = (&progress.observation, round.found) else { return };
+        let (Some(observation), Some(contents)) = (&progress.observation, round.found) else {
+            return;
+        };
         let FoundGroups { groups, next, unindexed, movable, convertible, coding } = contents;
         progress.converter.note(coding);
 
@@ -398,7 +449,11 @@ impl RepairState {
         progress.unindexed_groups += unindexed.len() as u64;
 
         // Groups that no longer exist need no repair.
-        for id in round.due.iter().filter(|id| !groups.iter().any(|group| (group.blob, group.group) == **id)) {
+        for id in round
+            .due
+            .iter()
+            .filter(|id| !groups.iter().any(|group| (group.blob, group.group) == **id))
+        {
             progress.backlog.forget(*id);
         }
 
@@ -422,7 +477,8 @@ impl RepairState {
 
         // Plan the repairs, and schedule each group's next check.
         let time = self.arguments.raft.cluster_time();
-        let view = ClusterView { nodes: &observation.nodes, listened: observation.listened, now, time };
+        let view =
+            ClusterView { nodes: &observation.nodes, listened: observation.listened, now, time };
         let mut plan = plan(&needy_groups, &view, &mut progress.leases);
         let waits = plan.waits();
         for (group, _) in &needy_groups {
@@ -450,7 +506,9 @@ impl RepairState {
         if progress.leases.copies() == 0 {
             progress.busy_period = None;
         } else {
-            progress.busy_period.get_or_insert(BusyPeriod { started_at: now, bytes_before: progress.bytes_made });
+            progress
+                .busy_period
+                .get_or_insert(BusyPeriod { started_at: now, bytes_before: progress.bytes_made });
         }
 
         // Announce a new repair now, because a short one could finish before the next observation.
@@ -458,8 +516,12 @@ impl RepairState {
             self.announce();
         }
 
-        // Start the next round at once if a scan is urgent or has more pages due. Otherwise the next observation starts it.
-        if seeks_confined || self.progress.schedule.is_urgent() || !self.progress.background_scans().is_empty() {
+        // Start the next round at once if a scan is urgent or has more pages due. Otherwise the
+        // next observation starts it.
+        if seeks_confined
+            || self.progress.schedule.is_urgent()
+            || !self.progress.background_scans().is_empty()
+        {
             self.read(me);
         }
         self.advance_coding(me);
@@ -467,7 +529,9 @@ impl RepairState {
 
     /// Writes pending erasure coding progress to the log, unless such a write is running.
     fn advance_coding(&mut self, me: &ActorRef<RepairMessage>) {
-        let RepairProgress { observation: Some(observation), converter, advancing, .. } = &mut self.progress else {
+        let RepairProgress { observation: Some(observation), converter, advancing, .. } =
+            &mut self.progress
+        else {
             return;
         };
         if advancing.is_some() {
@@ -483,11 +547,17 @@ impl RepairState {
             }
             let _ = me.send_message(RepairMessage::Advanced);
         };
-        *advancing = Some(self.arguments.scope.spawn_transient(TaskName::CodingProgress, write).owned());
+        *advancing =
+            Some(self.arguments.scope.spawn_transient(TaskName::CodingProgress, write).owned());
     }
 
     /// Replies with a storage node's orders, unless the caller has stopped waiting.
-    fn hand_out(&mut self, node: NodeId, copying: &[(ChunkId, NodeId)], port: RpcReplyPort<NodeOrders>) {
+    fn hand_out(
+        &mut self,
+        node: NodeId,
+        copying: &[(ChunkId, NodeId)],
+        port: RpcReplyPort<NodeOrders>,
+    ) {
         if port.is_closed() {
             return;
         }
@@ -505,7 +575,8 @@ impl RepairState {
     fn judge(&self, mut receipts: Vec<Receipt>) -> Vec<Receipt> {
         let nodes = self.progress.observation.as_ref().map(|observation| &observation.nodes);
         let is_leaving = |node: &NodeFacts| node.health == Health::Dead || !node.mode.stays();
-        let is_replaceable = |node: NodeId| nodes.and_then(|nodes| nodes.get(&node)).is_some_and(is_leaving);
+        let is_replaceable =
+            |node: NodeId| nodes.and_then(|nodes| nodes.get(&node)).is_some_and(is_leaving);
 
         for copy in receipts.iter_mut().filter_map(|receipt| receipt.copy.as_mut()) {
             if copy.reason != CopyReason::StoreLost {
@@ -523,7 +594,8 @@ impl RepairState {
             return OtherNodes::default();
         }
 
-        let has_six_hosts = self.progress.converter.has_parity() && needs_six_hosts(&observation.nodes);
+        let has_six_hosts =
+            self.progress.converter.has_parity() && needs_six_hosts(&observation.nodes);
         let nodes = observation.nodes.iter().filter(|(_, facts)| facts.is_in_service());
         OtherNodes { alive: nodes.map(|(node, _)| *node).collect(), has_six_hosts }
     }
@@ -539,7 +611,8 @@ impl RepairState {
             progress.bytes_made += copied_bytes.unwrap_or(0);
 
             let was_ordered = receipt.mark != OrderMark::NONE;
-            progress.orders_failed += u64::from(was_ordered && !matches!(receipt.outcome, OrderOutcome::Done { .. }));
+            progress.orders_failed +=
+                u64::from(was_ordered && !matches!(receipt.outcome, OrderOutcome::Done { .. }));
 
             let group = (receipt.chunk.blob.number, receipt.chunk.index.group().data());
             if receipt.outcome == OrderOutcome::Disagrees {
@@ -553,28 +626,39 @@ impl RepairState {
     }
 
     fn explain(&self, groups: &[GroupFacts], port: RpcReplyPort<Option<ChunkExplanation>>) {
-        let RepairProgress { observation: Some(observation), leases, backlog, .. } = &self.progress else { return };
+        let RepairProgress { observation: Some(observation), leases, backlog, .. } = &self.progress
+        else {
+            return;
+        };
         let now = self.now();
         let time = self.arguments.raft.cluster_time();
-        let view = ClusterView { nodes: &observation.nodes, listened: observation.listened, now, time };
+        let view =
+            ClusterView { nodes: &observation.nodes, listened: observation.listened, now, time };
         let _ = port.send(explain(groups, &view, leases, backlog));
     }
 
     fn degraded_blobs(&self) -> DegradedBlobs {
-        if self.progress.has_listened() { self.progress.backlog.degraded_blobs() } else { DegradedBlobs::default() }
+        if self.progress.has_listened() {
+            self.progress.backlog.degraded_blobs()
+        } else {
+            DegradedBlobs::default()
+        }
     }
 
     /// Summarises the progress of repair. Empty if this node is not the leader.
     fn summary(&self) -> RepairSummary {
         let progress = &self.progress;
         let now = self.now();
-        let RepairProgress { observation: Some(observation), schedule, backlog, leases, .. } = progress else {
+        let RepairProgress { observation: Some(observation), schedule, backlog, leases, .. } =
+            progress
+        else {
             return RepairSummary::default();
         };
 
         let swept = schedule.swept().map(|swept| now.saturating_sub(swept));
         if !observation.listened {
-            // A new leader cannot detect dead nodes yet. It reports its scan only if all nodes are alive and no replica is missing.
+            // A new leader cannot detect dead nodes yet. It reports its scan only if all nodes are
+            // alive and no replica is missing.
             let is_whole = observation.nodes.values().all(|node| node.health == Health::Alive)
                 && backlog.needs().all(|needs| needs.chunks_below == 0);
             let swept = if is_whole { swept } else { None };
@@ -616,10 +700,15 @@ impl RepairState {
 
 /// Returns true if the storage nodes have changed in a way that may allow more repairs.
 fn has_changed(before: &Observation, after: &Observation) -> bool {
-    let relevant_facts =
-        |facts: &NodeFacts| (facts.incarnation, facts.health, facts.mode, facts.takes_chunks, facts.is_awaited);
+    let relevant_facts = |facts: &NodeFacts| {
+        (facts.incarnation, facts.health, facts.mode, facts.takes_chunks, facts.is_awaited)
+    };
     let nodes = |observation: &Observation| {
-        observation.nodes.iter().map(|(node, facts)| (*node, relevant_facts(facts))).collect::<Vec<_>>()
+        observation
+            .nodes
+            .iter()
+            .map(|(node, facts)| (*node, relevant_facts(facts)))
+            .collect::<Vec<_>>()
     };
 
     before.listened != after.listened || nodes(before) != nodes(after)
@@ -649,7 +738,9 @@ impl Actor for RepairScheduler {
             RepairMessage::Read(round) => state.plan(*round, &me),
             RepairMessage::Heartbeat(node, copying, port) => state.hand_out(node, &copying, port),
             RepairMessage::Judge(receipts, port) => drop(port.send(state.judge(receipts))),
-            RepairMessage::Alive(node, port) => drop(port.send(state.alive_without_copies_to(node))),
+            RepairMessage::Alive(node, port) => {
+                drop(port.send(state.alive_without_copies_to(node)))
+            }
             RepairMessage::Recorded(node, receipts) => state.recorded(node, &receipts, &me),
             RepairMessage::Encoded(node, group, checksums) => {
                 if state.progress.leases.settle_encoding(group, node) {
@@ -663,7 +754,11 @@ impl Actor for RepairScheduler {
             }
             RepairMessage::Summary(layout, port) => {
                 let progress = &state.progress;
-                let coding_problems = if progress.has_listened() { progress.converter.problems() } else { Vec::new() };
+                let coding_problems = if progress.has_listened() {
+                    progress.converter.problems()
+                } else {
+                    Vec::new()
+                };
                 let summary = state.summary();
                 let spread = progress.schedule.spread(&layout, &progress.backlog);
                 let _ = port.send(RepairStatus { summary, spread, coding_problems });

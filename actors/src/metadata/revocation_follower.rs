@@ -2,7 +2,9 @@
 //!
 //! The endpoint then refuses revoked peers for all services, including Raft.
 //!
-//! While this node is offline, a removed metadata node can be added again and become the leader. This node would refuse that leader, and so never learn that it is a member again. Therefore, after refusing a removed node, it asks the other members for the current membership.
+//! While this node is offline, a removed metadata node can be added again and become the leader.
+//! This node would refuse that leader, and so never learn that it is a member again. Therefore,
+//! after refusing a removed node, it asks the other members for the current membership.
 
 use dfs_core::id::{KeyId, NodeId, Role};
 use dfs_core::meta;
@@ -42,7 +44,8 @@ impl RevocationFollower {
 
     /// Checks a request's sender against all revocations that this node has applied.
     ///
-    /// The endpoint's own check is not enough: its list may lag, and it does not see the original sender of a forwarded request.
+    /// The endpoint's own check is not enough: its list may lag, and it does not see the original
+    /// sender of a forwarded request.
     pub(crate) async fn check(&self, peer: &PeerIdentity, key: KeyId) -> Result<(), Refusal> {
         self.catch_up().await?;
         self.endpoint.validator().check(peer, key).map_err(|fault| match fault {
@@ -60,7 +63,8 @@ impl RevocationFollower {
             }
 
             // Box this rare path, so that it does not enlarge the future of every request.
-            let entries = Box::pin(self.raft.read_local(move |view| meta::revocations(view, first))).await?;
+            let entries =
+                Box::pin(self.raft.read_local(move |view| meta::revocations(view, first))).await?;
             if entries.is_empty() {
                 return Err(Refusal::Unavailable);
             }
@@ -97,7 +101,8 @@ impl RevocationFollower {
                 std::future::pending().await
             };
 
-            // Ask the peers after a removed node was refused, and keep asking while they report extra members.
+            // Ask the peers after a removed node was refused, and keep asking while they report
+            // extra members.
             let agrees_with_peers = reported_members.is_empty();
             let peer_query = async {
                 if agrees_with_peers {
@@ -121,19 +126,29 @@ impl RevocationFollower {
     async fn ask_members(&self, members: &[NodeAddress]) -> BTreeSet<NodeId> {
         let peers = self.endpoint.peers();
         let deadline = Instant::now() + PAUSE;
-        let others = members.iter().filter(|member| Some(member.node) != self.endpoint.identity().node());
+        let others =
+            members.iter().filter(|member| Some(member.node) != self.endpoint.identity().node());
         let others: Vec<_> = others
-            .map(|other| Destination { address: other.address, role: Role::Metadata, node: Some(other.node) })
+            .map(|other| Destination {
+                address: other.address,
+                role: Role::Metadata,
+                node: Some(other.node),
+            })
             .collect();
         let calls: Vec<_> = others
             .iter()
-            .map(|destination| peers.call(destination, ConnectionClass::Control, &WhoLeads {}, deadline))
+            .map(|destination| {
+                peers.call(destination, ConnectionClass::Control, &WhoLeads {}, deadline)
+            })
             .collect();
 
         let own_applied = self.raft.state().applied;
-        let newest_reply = join_all(calls).await.into_iter().flatten().max_by_key(|reply| reply.applied);
+        let newest_reply =
+            join_all(calls).await.into_iter().flatten().max_by_key(|reply| reply.applied);
         match newest_reply {
-            Some(reply) if reply.applied >= own_applied => reply.members.iter().map(|member| member.node).collect(),
+            Some(reply) if reply.applied >= own_applied => {
+                reply.members.iter().map(|member| member.node).collect()
+            }
             _ => BTreeSet::new(),
         }
     }

@@ -1,8 +1,11 @@
 //! `SessionWatcher`: expires sessions, and takes locks from users who lost their rights.
 //!
-//! The actor owns the [`LeaseTable`], and receives renewals from the `NamespaceActor`. Its background task periodically sends it the list of sessions, and ends the expired ones. After a restart or an election, every session starts with a full lease.
+//! The actor owns the [`LeaseTable`], and receives renewals from the `NamespaceActor`. Its
+//! background task periodically sends it the list of sessions, and ends the expired ones. After a
+//! restart or an election, every session starts with a full lease.
 //!
-//! The actor starts before the `NamespaceActor` in the supervision tree. Its mailbox holds at most one message per running request.
+//! The actor starts before the `NamespaceActor` in the supervision tree. Its mailbox holds at most
+//! one message per running request.
 
 use crate::metadata::event_log::EventLog;
 use dfs_core::format::Behaviour;
@@ -80,7 +83,8 @@ impl SessionHandle {
 
     /// Ends a session on behalf of `caller`.
     ///
-    /// [`Caller::Cluster`] means that the lease expired. The client can then still resume the session.
+    /// [`Caller::Cluster`] means that the lease expired. The client can then still resume the
+    /// session.
     pub(crate) async fn end(
         &self,
         raft: &RaftHandle,
@@ -158,7 +162,10 @@ impl Actor for SessionWatcher {
         _: ActorRef<SessionMessage>,
         arguments: SessionArguments,
     ) -> Result<SessionState, ActorProcessingErr> {
-        let checking = arguments.scope.clone().spawn_permanent(TaskName::SessionExpiry, check_regularly(arguments));
+        let checking = arguments
+            .scope
+            .clone()
+            .spawn_permanent(TaskName::SessionExpiry, check_regularly(arguments));
         Ok(SessionState { leases: LeaseTable::default(), checked: None, _checking: checking })
     }
 
@@ -184,7 +191,8 @@ impl SessionState {
                 self.leases.handle_check(&check.sessions, checked_at.elapsed(), check.lease)
             }
             _ => {
-                // Restart all leases, because another leader may have received renewals since the last check.
+                // Restart all leases, because another leader may have received renewals since the
+                // last check.
                 self.leases = LeaseTable::default();
                 Vec::new()
             }
@@ -211,7 +219,11 @@ async fn check_regularly(arguments: SessionArguments) -> Infallible {
 /// Ends expired sessions, and checks that the next page of claims is still permitted.
 ///
 /// If `is_sweep_due`, it also deletes expired sessions that were never resumed.
-async fn check(arguments: &SessionArguments, pass: &mut ClaimPass, is_sweep_due: bool) -> Result<(), Refusal> {
+async fn check(
+    arguments: &SessionArguments,
+    pass: &mut ClaimPass,
+    is_sweep_due: bool,
+) -> Result<(), Refusal> {
     let SessionArguments { raft, handle, events, .. } = arguments;
 
     if is_sweep_due {
@@ -228,18 +240,23 @@ async fn check(arguments: &SessionArguments, pass: &mut ClaimPass, is_sweep_due:
     // End the sessions whose leases have expired.
     let leadership = raft.leadership_id();
     let (sessions, lease) = raft.read(|view| meta::all_sessions(view)).await?;
-    let message = |reply| SessionMessage::Check(SessionCheck { leadership, sessions, lease }, reply);
+    let message =
+        |reply| SessionMessage::Check(SessionCheck { leadership, sessions, lease }, reply);
     for session in handle.slot.ask(message, Instant::now() + CHECK_INTERVAL).await? {
         handle.end(raft, events, session, &Caller::Cluster).await?;
     }
 
     // Remove the claims of users who no longer have rights to the file.
     let mut cursor = std::mem::take(pass);
-    let (violations, next_cursor) =
-        raft.read_local(move |view| cursor.advance(view).map(|violations| (violations, cursor))).await?;
+    let (violations, next_cursor) = raft
+        .read_local(move |view| cursor.advance(view).map(|violations| (violations, cursor)))
+        .await?;
     *pass = next_cursor;
     if !violations.claims.is_empty() {
-        tracing::info!(claims = violations.claims.len(), "taking locks from users who have lost their rights");
+        tracing::info!(
+            claims = violations.claims.len(),
+            "taking locks from users who have lost their rights"
+        );
         raft.write(violations).await?;
         handle.wake(None);
     }

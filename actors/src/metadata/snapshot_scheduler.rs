@@ -1,6 +1,9 @@
 //! `SnapshotScheduler`: takes and deletes scheduled snapshots.
 //!
-//! On the leader, the actor's task looks for due schedules in the local state. The state machine checks again that a schedule is due when it applies the entry. The actor has no state and receives no messages. No other actor needs it, so it starts late in the metadata node's supervision tree.
+//! On the leader, the actor's task looks for due schedules in the local state. The state machine
+//! checks again that a schedule is due when it applies the entry. The actor has no state and
+//! receives no messages. No other actor needs it, so it starts late in the metadata node's
+//! supervision tree.
 
 use dfs_core::meta;
 use dfs_core::refusal::Refusal;
@@ -43,7 +46,10 @@ impl Actor for SnapshotScheduler {
         _: ActorRef<SchedulerMessage>,
         arguments: ScheduleArguments,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
-        Ok(arguments.scope.clone().spawn_permanent(TaskName::SnapshotSchedules, run_regularly(arguments)))
+        Ok(arguments
+            .scope
+            .clone()
+            .spawn_permanent(TaskName::SnapshotSchedules, run_regularly(arguments)))
     }
 }
 
@@ -60,7 +66,9 @@ async fn run_regularly(arguments: ScheduleArguments) -> Infallible {
 }
 
 /// Writes one log entry for each schedule that is due.
-async fn run_due(ScheduleArguments { raft, wall_clock, .. }: &ScheduleArguments) -> Result<(), Refusal> {
+async fn run_due(
+    ScheduleArguments { raft, wall_clock, .. }: &ScheduleArguments,
+) -> Result<(), Refusal> {
     raft.check_history()?;
 
     let now = raft.cluster_time();

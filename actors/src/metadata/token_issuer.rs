@@ -29,7 +29,11 @@ impl TokenIssuer {
     pub fn new(raft: &RaftHandle) -> Result<TokenIssuer, Refusal> {
         let settings = raft.state().settings.ok_or(Refusal::Unavailable)?;
         let now = raft.cluster_time();
-        Ok(TokenIssuer { nodes: raft.storage_nodes(), now, expires: now.plus(settings.token_lifetime()) })
+        Ok(TokenIssuer {
+            nodes: raft.storage_nodes(),
+            now,
+            expires: now.plus(settings.token_lifetime()),
+        })
     }
 
     /// Returns an issuer whose tokens expire at `expires`.
@@ -55,19 +59,29 @@ impl TokenIssuer {
     pub fn placement(&self, allocation: Allocation, client: &str) -> GroupPlacement {
         let Allocation { blob, group, epoch, chunk_size, write_quorum, nodes } = allocation;
         let nodes = self.addresses(nodes);
-        let domains: Vec<_> = nodes.iter().map(|address| self.nodes.domains(address.node)).collect();
+        let domains: Vec<_> =
+            nodes.iter().map(|address| self.nodes.domains(address.node)).collect();
         let domains = Domains::renumbered(&domains);
 
         // The tokens are derived from the placement, so build it without them first.
-        let placement =
-            GroupPlacement { blob, group, epoch, chunk_size, write_quorum, nodes, domains, tokens: Vec::new() };
+        let placement = GroupPlacement {
+            blob,
+            group,
+            epoch,
+            chunk_size,
+            write_quorum,
+            nodes,
+            domains,
+            tokens: Vec::new(),
+        };
         let tokens = self.issue_all(&placement.nodes, &placement.permission(client));
         GroupPlacement { tokens, ..placement }
     }
 
     /// Returns the addresses of `nodes`, and a token to read `blob` from each.
     ///
-    /// The tokens expire after [`READ_TOKEN_MS`], because storage nodes do not learn when a grant is withdrawn.
+    /// The tokens expire after [`READ_TOKEN_MS`], because storage nodes do not learn when a grant
+    /// is withdrawn.
     pub fn readable(
         &self,
         blob: BlobId,
@@ -76,7 +90,8 @@ impl TokenIssuer {
     ) -> (Vec<NodeAddress>, Vec<Token>) {
         let nodes = self.addresses(nodes);
         let expires = self.now.plus(Duration::from_millis(READ_TOKEN_MS));
-        let tokens = self.clone().until(expires).issue_all(&nodes, &Permission::Read { client, blob });
+        let tokens =
+            self.clone().until(expires).issue_all(&nodes, &Permission::Read { client, blob });
         (nodes, tokens)
     }
 

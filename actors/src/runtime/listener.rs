@@ -1,14 +1,17 @@
-//! `ListenerActor`: accepts requests from the network and passes each one to the actor that serves it.
+//! `ListenerActor`: accepts requests from the network and passes each one to the actor that serves
+//! it.
 //!
-//! The actor owns the loop that accepts requests, and the list of routes. A route names the actor that serves a group
-//! of requests. The listener itself serves only requests for a description of the node. In the node's supervision tree,
-//! it starts after the actors that serve requests.
+//! The actor owns the loop that accepts requests, and the list of routes. A route names the actor
+//! that serves a group of requests. The listener itself serves only requests for a description of
+//! the node. In the node's supervision tree, it starts after the actors that serve requests.
 //!
-//! Each route has a limited number of permits, and each request needs one. One client can hold only some of them
-//! ([`ClientShares`]). A request that gets no permit is refused before it reaches an actor, so clients cannot fill an
-//! actor's mailbox.
+//! Each route has a limited number of permits, and each request needs one. One client can hold only
+//! some of them ([`ClientShares`]). A request that gets no permit is refused before it reaches an
+//! actor, so clients cannot fill an actor's mailbox.
 //!
-//! A table lists which roles (client, storage node, metadata node) may send which request. A forwarded request uses the original client's role and permits. A gateway's request on behalf of an S3 signer counts against both the gateway's share and the signer's share.
+//! A table lists which roles (client, storage node, metadata node) may send which request. A
+//! forwarded request uses the original client's role and permits. A gateway's request on behalf of
+//! an S3 signer counts against both the gateway's share and the signer's share.
 //!
 //! The [`Meter`] counts each request with its outcome, duration and bytes.
 
@@ -17,7 +20,8 @@ use dfs_core::meta::Caller;
 use dfs_core::refusal::Refusal;
 use dfs_core::task::TaskName;
 use dfs_core::wire::metadata::{
-    DescribeNode, FetchAccessKey, ForwardRequest, NodeDescription, ServeAwaited, ServeForwarded, ServeSigned,
+    DescribeNode, FetchAccessKey, ForwardRequest, NodeDescription, ServeAwaited, ServeForwarded,
+    ServeSigned,
 };
 use dfs_core::wire::request::{NAMESPACE, NODE};
 use dfs_core::wire::{Request, RequestTable, Service};
@@ -47,7 +51,8 @@ struct RequestPermits {
     _gate: Option<OwnedSemaphorePermit>,
 }
 
-/// A request that has received its permits and can be served. Dropping the request releases the permits.
+/// A request that has received its permits and can be served. Dropping the request releases the
+/// permits.
 pub struct AdmittedRequest {
     inbound: Box<InboundRequest>,
     permits: RequestPermits,
@@ -86,7 +91,8 @@ impl AdmittedRequest {
 
 /// Lets a node shut down without interrupting requests.
 ///
-/// Once the gate closes, running requests may finish and new ones are refused. Raft requests and requests for the node's description are served until the process exits.
+/// Once the gate closes, running requests may finish and new ones are refused. Raft requests and
+/// requests for the node's description are served until the process exits.
 #[derive(Clone, Debug)]
 pub struct Gate(Arc<Semaphore>);
 
@@ -142,7 +148,8 @@ pub struct Route {
 impl Route {
     /// Creates a route that passes `requests` to the actor in `slot`, at most `permits` at a time.
     ///
-    /// `wrap` converts a request into the actor's message. `actor` is the actor's name in logs and metrics.
+    /// `wrap` converts a request into the actor's message. `actor` is the actor's name in logs and
+    /// metrics.
     pub fn new<M: Message + Sync>(
         requests: &'static RequestTable,
         actor: &'static str,
@@ -178,7 +185,8 @@ struct Router {
     routes: Vec<Route>,
     meter: Meter,
     gate: Gate,
-    /// The number of requests so far. Each request gets the next number, which appears in log lines.
+    /// The number of requests so far. Each request gets the next number, which appears in log
+    /// lines.
     requests: AtomicU64,
 }
 
@@ -201,14 +209,20 @@ impl Router {
     ///
     /// A forwarded or signed request is replaced by the request that it wraps.
     fn admit(&self, inbound: &mut InboundRequest) -> Result<(&Route, RequestPermits), Rejection> {
-        let Some(route) = self.routes.iter().find(|route| route.requests.service == inbound.service) else {
+        let Some(route) =
+            self.routes.iter().find(|route| route.requests.service == inbound.service)
+        else {
             return Err(Rejection::new(Refusal::UnknownMethod, "unknown_service"));
         };
 
         // Check the sender's role for the outer request, and again for each request inside it.
         let check_role = |inbound: &InboundRequest| {
             let is_permitted = route.requests.permits(inbound.peer.role, inbound.method);
-            if is_permitted { Ok(()) } else { Err(Rejection::new(Refusal::NotPermitted, "not_permitted")) }
+            if is_permitted {
+                Ok(())
+            } else {
+                Err(Rejection::new(Refusal::NotPermitted, "not_permitted"))
+            }
         };
         check_role(inbound)?;
         if inbound.service == ServeForwarded::SERVICE && inbound.method == ServeForwarded::METHOD {
@@ -227,18 +241,38 @@ impl Router {
     }
 
     /// Takes all permits that a request needs, without waiting.
-    fn take_permits(&self, route: &Route, inbound: &InboundRequest) -> Result<RequestPermits, Rejection> {
-        let gate = self.gate.enter(inbound.service).map_err(|refusal| Rejection::new(refusal, "stopping"))?;
+    fn take_permits(
+        &self,
+        route: &Route,
+        inbound: &InboundRequest,
+    ) -> Result<RequestPermits, Rejection> {
+        let gate = self
+            .gate
+            .enter(inbound.service)
+            .map_err(|refusal| Rejection::new(refusal, "stopping"))?;
 
-        let signer_share = inbound.signer.as_ref().map(|signer| route.shares.of_signer(signer).try_acquire_owned());
-        let signer_share = signer_share.transpose().map_err(|_| Rejection::new(Refusal::Overloaded, "client_share"))?;
+        let signer_share = inbound
+            .signer
+            .as_ref()
+            .map(|signer| route.shares.of_signer(signer).try_acquire_owned());
+        let signer_share = signer_share
+            .transpose()
+            .map_err(|_| Rejection::new(Refusal::Overloaded, "client_share"))?;
 
         let share = route.shares.of(&inbound.peer).map(Semaphore::try_acquire_owned).transpose();
         let share = share.map_err(|_| Rejection::new(Refusal::Overloaded, "client_share"))?;
 
-        let permit =
-            route.permits.clone().try_acquire_owned().map_err(|_| Rejection::new(Refusal::Overloaded, "overloaded"))?;
-        Ok(RequestPermits { _route: permit, _share: share, _signer_share: signer_share, _gate: gate })
+        let permit = route
+            .permits
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| Rejection::new(Refusal::Overloaded, "overloaded"))?;
+        Ok(RequestPermits {
+            _route: permit,
+            _share: share,
+            _signer_share: signer_share,
+            _gate: gate,
+        })
     }
 }
 
@@ -269,7 +303,9 @@ const SIGNED_METHODS: [u8; 2] = [ServeSigned::METHOD, ServeAwaited::METHOD];
 /// Unwraps a request that a gateway sends for a signer. The sender's role stays `Gateway`.
 fn unwrap_signed(inbound: &mut InboundRequest) -> Result<(), Refusal> {
     let (seen, ServeSigned { signer, request }) = match inbound.method {
-        ServeAwaited::METHOD => inbound.decode().map(|ServeAwaited { seen, signed }| (Some(seen), signed))?,
+        ServeAwaited::METHOD => {
+            inbound.decode().map(|ServeAwaited { seen, signed }| (Some(seen), signed))?
+        }
         _ => (None, inbound.decode()?),
     };
 
@@ -304,7 +340,8 @@ impl Dispatch for Router {
                 let span = tracing::info_span!("serve", actor = %route.actor, request, peer = %inbound.peer);
                 inbound.exchange.count_into(&self.meter.traffic(inbound.service));
                 let waiting = self.meter.queue(route.actor).enter();
-                let measurement = self.meter.begin(route.requests, inbound.method, inbound.exchange.probe());
+                let measurement =
+                    self.meter.begin(route.requests, inbound.method, inbound.exchange.probe());
 
                 let inbound = Box::new(inbound);
                 (route.deliver)(AdmittedRequest { inbound, permits, measurement, waiting, span });
@@ -312,7 +349,12 @@ impl Dispatch for Router {
             Err(Rejection { refusal, reason }) => {
                 self.meter.reject(inbound.service, reason);
                 if inbound.service == NAMESPACE.service {
-                    audit::record_refusal(&caller_of(&inbound), None, NAMESPACE.name(inbound.method), &refusal);
+                    audit::record_refusal(
+                        &caller_of(&inbound),
+                        None,
+                        NAMESPACE.name(inbound.method),
+                        &refusal,
+                    );
                 }
 
                 tracing::debug!(peer = %inbound.peer, service = ?inbound.service, %refusal, "refused a request");
@@ -364,13 +406,15 @@ impl Actor for ListenerActor {
         _: ActorRef<ListenerMessage>,
         arguments: ListenerArguments,
     ) -> Result<ListenerState, ActorProcessingErr> {
-        let ListenerArguments { scope, endpoint, slot, mut routes, describe, meter, gate } = arguments;
+        let ListenerArguments { scope, endpoint, slot, mut routes, describe, meter, gate } =
+            arguments;
         routes.push(Route::new(NODE, "ListenerActor", DESCRIPTIONS_MAX, &slot, ListenerMessage));
         for route in &routes {
             meter.watch_pool(route.requests.service.name(), &route.permits, route.permits_max);
         }
 
-        let router = Router { scope: scope.clone(), routes, meter, gate, requests: AtomicU64::new(0) };
+        let router =
+            Router { scope: scope.clone(), routes, meter, gate, requests: AtomicU64::new(0) };
         let serving = endpoint.serve(Arc::new(router));
         let accepting = scope.spawn_permanent(TaskName::Listener, async {
             serving.await;

@@ -1,7 +1,7 @@
 //! Measures a node's requests: counts, outcomes, durations, bytes and queue lengths.
 //!
-//! Each node has its own meter, so several nodes can run in one process. No function here blocks or waits. Memory: one
-//! small record for each request type and each pool of permits.
+//! Each node has its own meter, so several nodes can run in one process. No function here blocks or
+//! waits. Memory: one small record for each request type and each pool of permits.
 
 use dfs_core::wire::{RequestTable, Service};
 use dfs_engine::histogram::{Distribution, Histogram};
@@ -68,7 +68,8 @@ struct MeterRecords {
 impl Meter {
     /// Starts measuring a request. The measurement ends when the returned value is dropped.
     ///
-    /// `method` identifies the request's type in `requests`. `probe` must belong to the request, and reports its outcome.
+    /// `method` identifies the request's type in `requests`. `probe` must belong to the request,
+    /// and reports its outcome.
     #[must_use]
     pub fn begin(&self, requests: &RequestTable, method: u8, probe: Probe) -> RequestMeasurement {
         let key = (requests.service, requests.name(method));
@@ -95,7 +96,8 @@ impl Meter {
         self.0.queues.lock().entry(actor).or_default().clone()
     }
 
-    /// Includes a pool of `limit` permits in [`Meter::pools`]. A pool with the same name is replaced.
+    /// Includes a pool of `limit` permits in [`Meter::pools`]. A pool with the same name is
+    /// replaced.
     pub fn watch_pool(&self, pool: &'static str, permits: &Arc<Semaphore>, limit: usize) {
         self.0.pools.lock().insert(pool, WatchedPool { permits: permits.clone(), limit });
     }
@@ -103,12 +105,15 @@ impl Meter {
     /// Returns the number and durations of finished requests, for each service and request type.
     #[must_use]
     pub fn methods(&self) -> Vec<MethodReport> {
-        let report = |((service, method), meter): (&(Service, &'static str), &Arc<MethodMeter>)| MethodReport {
-            service: *service,
-            method,
-            outcomes: ExchangeOutcome::ALL
-                .map(|outcome| (outcome, meter.outcomes[outcome as usize].load(Ordering::Relaxed))),
-            durations: meter.durations.distribution(),
+        let report = |((service, method), meter): (&(Service, &'static str), &Arc<MethodMeter>)| {
+            MethodReport {
+                service: *service,
+                method,
+                outcomes: ExchangeOutcome::ALL.map(|outcome| {
+                    (outcome, meter.outcomes[outcome as usize].load(Ordering::Relaxed))
+                }),
+                durations: meter.durations.distribution(),
+            }
         };
 
         self.0.methods.lock().iter().map(report).collect()
@@ -135,11 +140,12 @@ impl Meter {
     /// Returns how many permits of each pool are in use.
     #[must_use]
     pub fn pools(&self) -> Vec<PoolReport> {
-        let report = |(pool, WatchedPool { permits, limit }): (&&'static str, &WatchedPool)| PoolReport {
-            pool,
-            limit: *limit,
-            held: limit.saturating_sub(permits.available_permits()),
-        };
+        let report =
+            |(pool, WatchedPool { permits, limit }): (&&'static str, &WatchedPool)| PoolReport {
+                pool,
+                limit: *limit,
+                held: limit.saturating_sub(permits.available_permits()),
+            };
 
         self.0.pools.lock().iter().map(report).collect()
     }
@@ -173,7 +179,10 @@ mod tests {
 
         let methods = meter.methods();
         assert_eq!(methods.len(), 1, "{methods:?}");
-        assert_eq!((methods[0].method, methods[0].outcomes[0]), ("other", (ExchangeOutcome::Failed, 3)));
+        assert_eq!(
+            (methods[0].method, methods[0].outcomes[0]),
+            ("other", (ExchangeOutcome::Failed, 3))
+        );
 
         let permits = Arc::new(Semaphore::new(5));
         let _held = permits.clone().try_acquire_many_owned(2).unwrap();

@@ -1,11 +1,12 @@
 //! `MetricsActor`: serves the node's metrics to Prometheus over HTTP.
 //!
-//! The actor only accepts connections; it receives no messages. It is the last child in the node's supervision tree,
-//! because no other actor needs it. It serves up to `CONNECTIONS_MAX` connections at the same time; more wait in the
-//! kernel. Each connection has one request of up to `HEAD_BYTES_MAX` bytes, and is closed after `SERVE_WITHIN`.
+//! The actor only accepts connections; it receives no messages. It is the last child in the node's
+//! supervision tree, because no other actor needs it. It serves up to `CONNECTIONS_MAX` connections
+//! at the same time; more wait in the kernel. Each connection has one request of up to
+//! `HEAD_BYTES_MAX` bytes, and is closed after `SERVE_WITHIN`.
 //!
-//! The endpoint supports only `GET /metrics` and `GET /targets` of HTTP/1.1 (RFC 9112). It has no TLS and no authentication. By default,
-//! only programs on the same machine can connect.
+//! The endpoint supports only `GET /metrics` and `GET /targets` of HTTP/1.1 (RFC 9112). It has no
+//! TLS and no authentication. By default, only programs on the same machine can connect.
 
 use axum::Router;
 use axum::extract::State;
@@ -84,8 +85,10 @@ async fn accept(arguments: MetricsArguments) -> Infallible {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut routes = routes(arguments.render);
     if let Some(targets) = arguments.targets {
-        // Return an error while the targets are unknown, so that Prometheus keeps its previous list.
-        let reply = |json: Option<String>| json.map(|json| ([(CONTENT_TYPE, "application/json")], json));
+        // Return an error while the targets are unknown, so that Prometheus keeps its previous
+        // list.
+        let reply =
+            |json: Option<String>| json.map(|json| ([(CONTENT_TYPE, "application/json")], json));
         let list = move || async move { reply(targets()).ok_or(StatusCode::SERVICE_UNAVAILABLE) };
         routes = routes.route("/targets", get(list));
     }
@@ -112,14 +115,19 @@ async fn accept(arguments: MetricsArguments) -> Infallible {
 /// Serves one request on a connection.
 ///
 /// This avoids `axum::serve`, which spawns unsupervised tasks and does not apply these limits.
-async fn serve(connection: impl AsyncRead + AsyncWrite + Unpin + 'static, routes: Router) -> hyper::Result<()> {
+async fn serve(
+    connection: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    routes: Router,
+) -> hyper::Result<()> {
     let mut http = http1::Builder::new();
     http.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
     http.serve_connection(TokioIo::new(connection), TowerToHyperService::new(routes)).await
 }
 
 fn routes(render: RenderMetrics) -> Router {
-    let metrics = |State(render): State<RenderMetrics>| async move { ([(CONTENT_TYPE, TEXT_FORMAT)], render().await) };
+    let metrics = |State(render): State<RenderMetrics>| async move {
+        ([(CONTENT_TYPE, TEXT_FORMAT)], render().await)
+    };
     let not_found = || async { (StatusCode::NOT_FOUND, "metrics are at GET /metrics\n") };
     Router::new().route("/metrics", get(metrics)).fallback(not_found).with_state(render)
 }
@@ -147,7 +155,10 @@ mod tests {
     async fn a_scraper_gets_the_metrics() {
         let answer = ask(b"GET /metrics HTTP/1.1\r\nHost: a\r\nAccept: */*\r\n\r\n").await;
         assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
-        assert!(answer.contains("content-length: 12\r\n") && answer.ends_with("\r\n\r\ndfs_ready 1\n"), "{answer}");
+        assert!(
+            answer.contains("content-length: 12\r\n") && answer.ends_with("\r\n\r\ndfs_ready 1\n"),
+            "{answer}"
+        );
     }
 
     #[tokio::test]
@@ -165,7 +176,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_endless_request_is_rejected() {
-        let endless = [b"GET /metrics HTTP/1.1\r\n".as_slice(), &[b'x'; 4 * HEAD_BYTES_MAX]].concat();
+        let endless =
+            [b"GET /metrics HTTP/1.1\r\n".as_slice(), &[b'x'; 4 * HEAD_BYTES_MAX]].concat();
         let answer = ask(&endless).await;
         assert!(answer.starts_with("HTTP/1.1 431 "), "{answer}");
     }
@@ -176,8 +188,10 @@ mod tests {
         let listener = Arc::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
         let address = listener.local_addr().unwrap();
         let render: RenderMetrics = Arc::new(|| Box::pin(async { String::new() }));
-        let _accepting =
-            scope.clone().spawn_request(accept(MetricsArguments { targets: None, scope, listener, render })).owned();
+        let _accepting = scope
+            .clone()
+            .spawn_request(accept(MetricsArguments { targets: None, scope, listener, render }))
+            .owned();
 
         let mut idle = Vec::new();
         for _ in 0..2 * CONNECTIONS_MAX {
@@ -188,7 +202,9 @@ mod tests {
         last.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").await.unwrap();
 
         let mut answer = String::new();
-        let answered = timeout(3 * SERVE_WITHIN + Duration::from_secs(1), last.read_to_string(&mut answer)).await;
+        let answered =
+            timeout(3 * SERVE_WITHIN + Duration::from_secs(1), last.read_to_string(&mut answer))
+                .await;
         assert!(answered.is_ok() && answer.starts_with("HTTP/1.1 200"), "{answered:?} {answer}");
     }
 }

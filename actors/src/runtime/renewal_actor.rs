@@ -1,6 +1,8 @@
 //! `RenewalActor`: renews a node's certificate, if the cluster issues its own certificates.
 //!
-//! A storage node asks the metadata leader. A metadata node signs its own certificate, so it needs no leader: the members can reconnect even after all of them were offline for a year. It asks the other members only if it missed an issuer rotation.
+//! A storage node asks the metadata leader. A metadata node signs its own certificate, so it needs
+//! no leader: the members can reconnect even after all of them were offline for a year. It asks the
+//! other members only if it missed an issuer rotation.
 //!
 //! The actor receives no messages, and no other actor needs it.
 
@@ -49,7 +51,10 @@ impl Actor for RenewalActor {
         _: ActorRef<RenewalMessage>,
         arguments: RenewalArguments,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
-        Ok(arguments.scope.clone().spawn_permanent(TaskName::CertificateRenewal, arguments.keep_valid()))
+        Ok(arguments
+            .scope
+            .clone()
+            .spawn_permanent(TaskName::CertificateRenewal, arguments.keep_valid()))
     }
 }
 
@@ -74,17 +79,24 @@ impl RenewalArguments {
         let identity = self.endpoint.credentials();
         let now = self.endpoint.world().wall_clock.now();
 
-        // If the root key signed the certificate, leave the renewal to the leader, which also records the node's key.
-        let Some((own_issuer, issuer_history)) = identity.issuer().zip(identity.issuer_history()) else {
+        // If the root key signed the certificate, leave the renewal to the leader, which also
+        // records the node's key.
+        let Some((own_issuer, issuer_history)) = identity.issuer().zip(identity.issuer_history())
+        else {
             return Ok(());
         };
         let read = raft.read_local(move |view| {
-            Ok::<_, MetadataError>((meta::signing_issuer(view)?, meta::is_replaced(view, own_issuer, issuer_history)?))
+            Ok::<_, MetadataError>((
+                meta::signing_issuer(view)?,
+                meta::is_replaced(view, own_issuer, issuer_history)?,
+            ))
         });
         let (issuer, is_replaced) = read.await?;
 
-        // If peers refuse the newest issuer that this node knows, it has missed a rotation, and must get its certificate from them.
-        let needs_routine_renewal = || own_issuer == issuer.id && identity.is_due(now) && !identity.is_superseded();
+        // If peers refuse the newest issuer that this node knows, it has missed a rotation, and
+        // must get its certificate from them.
+        let needs_routine_renewal =
+            || own_issuer == issuer.id && identity.is_due(now) && !identity.is_superseded();
         if is_replaced || needs_routine_renewal() {
             let peer = identity.peer();
             let key = public_key(&identity.chain()[0]).ok_or("the key is not Ed25519")?;

@@ -1,12 +1,15 @@
 //! `BackupActor`: keeps backups of the metadata on a storage node.
 //!
-//! The metadata leader chooses a few storage nodes for this, and says so in its replies to heartbeats. The actor then
-//! fetches a backup when the last one is older than the setting `backup_interval_ms`. It keeps the newest ones in the
-//! directory `backups` of the data directory. `dfs-cli meta recover` restores them.
+//! The metadata leader chooses a few storage nodes for this, and says so in its replies to
+//! heartbeats. The actor then fetches a backup when the last one is older than the setting
+//! `backup_interval_ms`. It keeps the newest ones in the directory `backups` of the data directory.
+//! `dfs-cli meta recover` restores them.
 //!
-//! On a full disk, a backup uses the space that the chunk store reserves for it. If that is not enough, older backups are removed.
+//! On a full disk, a backup uses the space that the chunk store reserves for it. If that is not
+//! enough, older backups are removed.
 //!
-//! The actor fetches a backup at once after the process starts, and also if the last backup's file disappears.
+//! The actor fetches a backup at once after the process starts, and also if the last backup's file
+//! disappears.
 
 use dfs_core::id::History;
 use dfs_core::limit::{BACKUPS_KEPT, LEADER_ATTEMPT_MS};
@@ -161,9 +164,11 @@ impl BackupArguments {
     async fn attempt_backup(&self) {
         let outcome = self.back_up().await;
 
-        let is_full =
-            |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-        self.handle.set_lacks_space(matches!(&outcome, Err(BackupError::Disk(error)) if is_full(error)));
+        let is_full = |error: &io::Error| {
+            matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+        };
+        self.handle
+            .set_lacks_space(matches!(&outcome, Err(BackupError::Disk(error)) if is_full(error)));
         if outcome.is_err() {
             // Remove the partial file. If that fails too, the next attempt overwrites it.
             let _ = self.on_disk(|disk| disk.remove(UNFINISHED)).await;
@@ -171,16 +176,24 @@ impl BackupArguments {
 
         match outcome {
             Ok(()) => tracing::debug!("stored a backup of the metadata"),
-            Err(BackupError::Call(CallError::Refused(Refusal::BackupGone | Refusal::NotPermitted))) => {
+            Err(BackupError::Call(CallError::Refused(
+                Refusal::BackupGone | Refusal::NotPermitted,
+            ))) => {
                 tracing::debug!("the metadata leader or its choice has changed during a backup");
             }
-            Err(error) => tracing::warn!(%error, "cannot store a backup of the metadata; trying again"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot store a backup of the metadata; trying again")
+            }
         }
     }
 
     /// Fetches a backup, verifies it, and removes obsolete backups.
     async fn back_up(&self) -> Result<(), BackupError> {
-        let leader = MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT));
+        let leader = MetadataLeader::new(
+            self.endpoint.clone(),
+            self.seeds.clone(),
+            Patience::only(LEADER_ATTEMPT),
+        );
 
         // Start with an empty temporary file.
         let store = self.store.clone();
@@ -227,7 +240,8 @@ impl BackupArguments {
             })
             .await?;
 
-        *self.handle.latest.lock() = Some(TakenBackup { at: Instant::now(), history, last, bytes: offset });
+        *self.handle.latest.lock() =
+            Some(TakenBackup { at: Instant::now(), history, last, bytes: offset });
         Ok(())
     }
 
@@ -240,7 +254,9 @@ impl BackupArguments {
         };
 
         if is_lost {
-            tracing::warn!("the last backup of the metadata was deleted or changed; taking another one");
+            tracing::warn!(
+                "the last backup of the metadata was deleted or changed; taking another one"
+            );
             *self.handle.latest.lock() = None;
         }
     }
@@ -277,7 +293,8 @@ fn remove_obsolete(disk: &dyn Disk, keep_count: usize) -> io::Result<()> {
 
 /// Returns the names of the backups to remove.
 ///
-/// The newest `keep_count` backups stay. So does the last backup before each recovery, because it may contain files that the recovery lost.
+/// The newest `keep_count` backups stay. So does the last backup before each recovery, because it
+/// may contain files that the recovery lost.
 fn obsolete(mut names: Vec<String>, keep_count: usize) -> Vec<String> {
     names.retain(|name| name.ends_with(EXTENSION));
     names.sort_unstable();
@@ -302,9 +319,11 @@ impl BackupState {
         }
 
         let latest = *self.arguments.handle.latest.lock();
-        let is_due =
-            latest.is_none_or(|backup| backup.at.elapsed() >= interval || backup.history != self.arguments.history());
-        let may_try = self.last_attempt.is_none_or(|ended_at| ended_at.elapsed() >= PAUSE.min(interval));
+        let is_due = latest.is_none_or(|backup| {
+            backup.at.elapsed() >= interval || backup.history != self.arguments.history()
+        });
+        let may_try =
+            self.last_attempt.is_none_or(|ended_at| ended_at.elapsed() >= PAUSE.min(interval));
 
         if is_due && may_try {
             self.start_backup(me);
@@ -375,7 +394,8 @@ mod tests {
     #[test]
     fn the_newest_backups_and_the_last_ones_before_recoveries_are_kept() {
         let obsolete = |names| obsolete(names, BACKUPS_KEPT);
-        let names = |names: &[&str]| names.iter().map(|name| format!("{name}.backup")).collect::<Vec<_>>();
+        let names =
+            |names: &[&str]| names.iter().map(|name| format!("{name}.backup")).collect::<Vec<_>>();
 
         assert_eq!(obsolete(names(&["0-1", "0-2", "0-3"])), names(&[]));
         assert_eq!(obsolete(names(&["0-4", "0-2", "0-3", "0-1"])), names(&["0-1"]));

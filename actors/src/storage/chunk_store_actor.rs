@@ -1,8 +1,12 @@
 //! `ChunkStoreActor`: serves chunk reads and writes, and makes the node exit if its disk fails.
 //!
-//! The actor receives requests from clients ([`Service::Chunks`]) and from other storage nodes ([`Service::Replicas`]). It is part of the storage node's supervision tree. After a disk failure, the actor fails at every restart, until it reaches the supervisor's restart limit and the node exits with that reason.
+//! The actor receives requests from clients ([`Service::Chunks`]) and from other storage nodes
+//! ([`Service::Replicas`]). It is part of the storage node's supervision tree. After a disk
+//! failure, the actor fails at every restart, until it reaches the supervisor's restart limit and
+//! the node exits with that reason.
 //!
-//! There are separate concurrency limits for reads, replica checks, writes from clients, and writes from other storage nodes. A single client can use only a share of the first three.
+//! There are separate concurrency limits for reads, replica checks, writes from clients, and writes
+//! from other storage nodes. A single client can use only a share of the first three.
 
 use crate::runtime::listener::{AdmittedRequest, Route};
 use crate::runtime::meter::Meter;
@@ -10,8 +14,8 @@ use crate::storage::storage_node::StorageNode;
 use crate::storage::transfer::{check, held, primary_write, read, replica_write};
 use dfs_core::id::Role;
 use dfs_core::limit::{
-    COPY_CHECKS_MAX, COPY_CHECKS_PER_CLIENT_MAX, PRIMARY_WRITES_MAX, PRIMARY_WRITES_PER_CLIENT_MAX, REPLICA_WRITES_MAX,
-    STORE_READS_MAX, STORE_READS_PER_CLIENT_MAX,
+    COPY_CHECKS_MAX, COPY_CHECKS_PER_CLIENT_MAX, PRIMARY_WRITES_MAX, PRIMARY_WRITES_PER_CLIENT_MAX,
+    REPLICA_WRITES_MAX, STORE_READS_MAX, STORE_READS_PER_CLIENT_MAX,
 };
 use dfs_core::refusal::Refusal;
 use dfs_core::task::TaskName;
@@ -45,9 +49,12 @@ pub fn routes(slot: &ActorSlot<ChunkStoreMessage>) -> Vec<Route> {
     let transfers = STORE_READS_MAX + PRIMARY_WRITES_MAX;
     let transfers_per_client = STORE_READS_PER_CLIENT_MAX + PRIMARY_WRITES_PER_CLIENT_MAX;
 
-    let route = |requests, permits| Route::new(requests, "ChunkStoreActor", permits, slot, ChunkStoreMessage::Serve);
+    let route = |requests, permits| {
+        Route::new(requests, "ChunkStoreActor", permits, slot, ChunkStoreMessage::Serve)
+    };
     vec![
-        route(CHUNKS, CLIENT_ADMISSION_FACTOR * transfers).shared(CLIENT_ADMISSION_FACTOR * transfers_per_client),
+        route(CHUNKS, CLIENT_ADMISSION_FACTOR * transfers)
+            .shared(CLIENT_ADMISSION_FACTOR * transfers_per_client),
         route(REPLICAS, REPLICA_ADMISSION_FACTOR * REPLICA_WRITES_MAX),
     ]
 }
@@ -113,9 +120,12 @@ impl ChunkStoreState {
                 && peer.role != Role::Storage;
             let _transfer = if is_client_transfer { Some(node.clients.begin()) } else { None };
 
-            // Box each handler. Otherwise every request's future would be as large as the largest one.
+            // Box each handler. Otherwise every request's future would be as large as the largest
+            // one.
             match (inbound.service, inbound.method) {
-                (Service::Chunks, ReadChunk::METHOD) => Box::pin(read::serve(node, reads.permit(&peer), inbound)).await,
+                (Service::Chunks, ReadChunk::METHOD) => {
+                    Box::pin(read::serve(node, reads.permit(&peer), inbound)).await
+                }
                 (Service::Chunks, HeldChunks::METHOD) => {
                     Box::pin(held::serve(node, reads.permit(&peer), inbound)).await
                 }
@@ -123,10 +133,12 @@ impl ChunkStoreState {
                     Box::pin(check::serve(node, checks.permit(&peer), inbound)).await
                 }
                 (Service::Chunks, WriteChunk::METHOD) => {
-                    Box::pin(primary_write::serve(node, primary_writes.permit(&peer), inbound)).await;
+                    Box::pin(primary_write::serve(node, primary_writes.permit(&peer), inbound))
+                        .await;
                 }
                 (Service::Replicas, WriteReplica::METHOD) => {
-                    Box::pin(replica_write::serve(node, replica_writes.permit(&peer), inbound)).await;
+                    Box::pin(replica_write::serve(node, replica_writes.permit(&peer), inbound))
+                        .await;
                 }
                 _ => drop(inbound.exchange.refuse(Refusal::UnknownMethod).await),
             }
@@ -163,7 +175,11 @@ impl Actor for ChunkStoreActor {
             node,
             reads: pool("chunk_reads", STORE_READS_MAX, STORE_READS_PER_CLIENT_MAX),
             checks: pool("copy_checks", COPY_CHECKS_MAX, COPY_CHECKS_PER_CLIENT_MAX),
-            primary_writes: pool("primary_writes", PRIMARY_WRITES_MAX, PRIMARY_WRITES_PER_CLIENT_MAX),
+            primary_writes: pool(
+                "primary_writes",
+                PRIMARY_WRITES_MAX,
+                PRIMARY_WRITES_PER_CLIENT_MAX,
+            ),
             replica_writes: pool("replica_writes", REPLICA_WRITES_MAX, REPLICA_WRITES_MAX),
             watch,
         })

@@ -1,15 +1,22 @@
 //! `HeartbeatActor`: registers this storage node, sends heartbeats, and receives orders.
 //!
-//! The actor owns one task, which sends one request at a time to the metadata leader. It is part of the storage node's
-//! supervision tree. Before the node stops, the actor also reports this to the leader.
+//! The actor owns one task, which sends one request at a time to the metadata leader. It is part of
+//! the storage node's supervision tree. Before the node stops, the actor also reports this to the
+//! leader.
 //!
-//! Heartbeats carry the reports of the [`ReportOutbox`](dfs_engine::report_outbox::ReportOutbox). Replies contain
-//! the leader's orders to copy or verify chunks. The `ReplicatorActor` executes them. Replies also list blobs that no
-//! file uses any more. The actor deletes their chunks.
+//! Heartbeats carry the reports of the [`ReportOutbox`](dfs_engine::report_outbox::ReportOutbox).
+//! Replies contain the leader's orders to copy or verify chunks. The `ReplicatorActor` executes
+//! them. Replies also list blobs that no file uses any more. The actor deletes their chunks.
 //!
-//! Each request includes the newest metadata position that the node has seen. If the leader's history lacks that position, its metadata is outdated. It then refuses all storage nodes until the metadata is recovered.
+//! Each request includes the newest metadata position that the node has seen. If the leader's
+//! history lacks that position, its metadata is outdated. It then refuses all storage nodes until
+//! the metadata is recovered.
 //!
-//! After each process start, the node registers with the cluster and gets a new number, its incarnation. Every heartbeat contains this number. The cluster permanently refuses a process if a newer process of the same node has registered, or if the node belongs to another cluster. The actor then fails at every restart, until it reaches the supervisor's restart limit and the node exits with the reason.
+//! After each process start, the node registers with the cluster and gets a new number, its
+//! incarnation. Every heartbeat contains this number. The cluster permanently refuses a process if
+//! a newer process of the same node has registered, or if the node belongs to another cluster. The
+//! actor then fails at every restart, until it reaches the supervisor's restart limit and the node
+//! exits with the reason.
 
 mod deletion;
 mod position;
@@ -27,7 +34,9 @@ use dfs_core::location::Location;
 use dfs_core::refusal::Refusal;
 use dfs_core::task::TaskName;
 use dfs_core::time::whole_milliseconds;
-use dfs_core::wire::membership::{Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report};
+use dfs_core::wire::membership::{
+    Heartbeat, HeartbeatReply, OrderMark, Register, Registered, Report,
+};
 use dfs_core::wire::metadata::StorageLoad;
 use dfs_engine::chunk_store::{StoreError, StoreMembership};
 use dfs_engine::directory_level::DirectoryLevel;
@@ -162,9 +171,17 @@ impl HeartbeatArguments {
     /// Registers this node and sends heartbeats, until a permanent error occurs.
     ///
     /// `leave_requests` receives the reply ports of [`HeartbeatMessage::Leave`].
-    async fn run(&self, mut leave_requests: mpsc::UnboundedReceiver<RpcReplyPort<()>>) -> HeartbeatError {
-        let leader = MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT));
-        let position = match KnownPosition::resume(&self.node.scope, self.node.store.clone()).await {
+    async fn run(
+        &self,
+        mut leave_requests: mpsc::UnboundedReceiver<RpcReplyPort<()>>,
+    ) -> HeartbeatError {
+        let leader = MetadataLeader::new(
+            self.endpoint.clone(),
+            self.seeds.clone(),
+            Patience::only(LEADER_ATTEMPT),
+        );
+        let position = match KnownPosition::resume(&self.node.scope, self.node.store.clone()).await
+        {
             Ok(position) => position,
             Err(error) => return error.into(),
         };
@@ -173,9 +190,14 @@ impl HeartbeatArguments {
         loop {
             let registration = match self.register(&leader, &position).await {
                 Ok(registration) => registration,
-                // Another process holds this node's id, but it may have just exited. Keep retrying unless it has sent a heartbeat since the first refusal, which proves that it is alive.
-                Err(HeartbeatError::Call(CallError::Refused(Refusal::NodeInUse { silent, .. })))
-                    if refused_since.get_or_insert_with(Instant::now).elapsed() < silent + CALL_WITHIN =>
+                // Another process holds this node's id, but it may have just exited. Keep retrying
+                // unless it has sent a heartbeat since the first refusal, which proves that it is
+                // alive.
+                Err(HeartbeatError::Call(CallError::Refused(Refusal::NodeInUse {
+                    silent,
+                    ..
+                }))) if refused_since.get_or_insert_with(Instant::now).elapsed()
+                    < silent + CALL_WITHIN =>
                 {
                     sleep(self.retry_delay()).await;
                     continue;
@@ -204,7 +226,8 @@ impl HeartbeatArguments {
 
     /// Sends heartbeats for one registration.
     ///
-    /// Returns `Ok` if the metadata was recovered, so the node must register again. Returns an error if retrying cannot help.
+    /// Returns `Ok` if the metadata was recovered, so the node must register again. Returns an
+    /// error if retrying cannot help.
     async fn send_heartbeats(
         &self,
         leader: &MetadataLeader,
@@ -212,7 +235,8 @@ impl HeartbeatArguments {
         position: &KnownPosition,
         leave_requests: &mut mpsc::UnboundedReceiver<RpcReplyPort<()>>,
     ) -> Result<(), HeartbeatError> {
-        let mut deletion = Deletion::resume(self.node.store.clone(), self.node.entropy.clone()).await?;
+        let mut deletion =
+            Deletion::resume(self.node.store.clone(), self.node.entropy.clone()).await?;
         let mut newest_order = OrderMark::NONE;
         let mut probes = Probes::default();
         let mut interval = registration.settings.heartbeat_interval();
@@ -220,7 +244,8 @@ impl HeartbeatArguments {
         let mut is_cut_off = false;
         let mut is_leaving = false;
         let mut leave_ports: Vec<RpcReplyPort<()>> = Vec::new();
-        // True if the node was offline for so long that repair may have replaced its replicas. Assume so at first, because the downtime before the start is unknown.
+        // True if the node was offline for so long that repair may have replaced its replicas.
+        // Assume so at first, because the downtime before the start is unknown.
         let mut was_offline = true;
 
         loop {
@@ -239,8 +264,10 @@ impl HeartbeatArguments {
                         tracing::info!(after = ?last_reply_at.elapsed(), "the metadata leader answers heartbeats again");
                     }
 
-                    // If the cluster is missing chunks, take an inventory: this node may still have replicas that the metadata dropped while it was offline.
-                    was_offline |= last_reply_at.elapsed() >= Duration::from_millis(reply.settings.suspect_after_ms);
+                    // If the cluster is missing chunks, take an inventory: this node may still have
+                    // replicas that the metadata dropped while it was offline.
+                    was_offline |= last_reply_at.elapsed()
+                        >= Duration::from_millis(reply.settings.suspect_after_ms);
                     if *reply.lacks_chunks && std::mem::take(&mut was_offline) {
                         self.scrub.take_inventory();
                     }
@@ -293,7 +320,11 @@ impl HeartbeatArguments {
     }
 
     /// Registers this process with the leader, and saves its cluster membership on disk.
-    async fn register(&self, leader: &MetadataLeader, position: &KnownPosition) -> Result<Registered, HeartbeatError> {
+    async fn register(
+        &self,
+        leader: &MetadataLeader,
+        position: &KnownPosition,
+    ) -> Result<Registered, HeartbeatError> {
         let store = &self.node.store;
         let request = Register {
             boot: self.boot,
@@ -312,9 +343,12 @@ impl HeartbeatArguments {
         // Save the cluster id before serving any requests. This fails while the disk is full.
         let Registered { cluster, key, .. } = registration;
         match store.join(StoreMembership { cluster, key }).await {
-            // Tolerate a failure if the store already has this cluster's id. The new history from a recovery can be saved later.
+            // Tolerate a failure if the store already has this cluster's id. The new history from a
+            // recovery can be saved later.
             Err(error)
-                if store.cluster().is_some_and(|previous_cluster| previous_cluster.id == registration.cluster.id) =>
+                if store.cluster().is_some_and(|previous_cluster| {
+                    previous_cluster.id == registration.cluster.id
+                }) =>
             {
                 tracing::warn!(%error, "cannot save that the cluster's metadata was recovered");
             }
@@ -327,7 +361,8 @@ impl HeartbeatArguments {
         self.endpoint.set_incarnation(registration.incarnation);
 
         if previous_cluster.is_some_and(|previous_cluster| previous_cluster != cluster) {
-            // Take an inventory after a recovery: the restored metadata does not know about replicas that moved after its backup.
+            // Take an inventory after a recovery: the restored metadata does not know about
+            // replicas that moved after its backup.
             self.scrub.take_inventory();
         }
 
@@ -377,16 +412,21 @@ impl HeartbeatArguments {
         let StorageNode { store, reports, replicator, latencies, .. } = &self.node;
         let is_obsolete = |report: &Report| match report {
             Report::Damaged { chunk, epoch } => !store.is_damaged(*chunk, *epoch),
-            Report::Copies { .. } | Report::Written { .. } | Report::Receipt { .. } | Report::Encoded { .. } => false,
+            Report::Copies { .. }
+            | Report::Written { .. }
+            | Report::Receipt { .. }
+            | Report::Encoded { .. } => false,
         };
         let reports = reports.batch(is_obsolete);
 
         // New replicas count as pending until the leader has acknowledged their reports.
-        let unacknowledged_count = reports.iter().filter(|report| matches!(report, Report::Copies { .. })).count();
+        let unacknowledged_count =
+            reports.iter().filter(|report| matches!(report, Report::Copies { .. })).count();
         let pending_copies = replicator.pending() + unacknowledged_count as u64;
 
         let backup_age_ms = self.backups.age().map(whole_milliseconds);
-        let UnknownChunks { chunks: unknown_chunks, bytes: unknown_bytes } = self.scrub.unknown_chunks();
+        let UnknownChunks { chunks: unknown_chunks, bytes: unknown_bytes } =
+            self.scrub.unknown_chunks();
         let certificate_expires = Some(self.endpoint.certificate_expires());
         let disk_errors = store.checks().damaged + store.checks().read_errors;
         let load = StorageLoad {
@@ -469,7 +509,8 @@ impl Actor for HeartbeatActor {
         _: ActorRef<HeartbeatMessage>,
         arguments: HeartbeatArguments,
     ) -> Result<HeartbeatState, ActorProcessingErr> {
-        // Never register again after a permanent refusal. That would lock out the newer process that replaced this one.
+        // Never register again after a permanent refusal. That would lock out the newer process
+        // that replaced this one.
         if let Some(reason) = arguments.refused.get() {
             return Err(reason.clone().into());
         }
@@ -478,15 +519,19 @@ impl Actor for HeartbeatActor {
         let task_arguments = arguments.clone();
         let heartbeats = async move {
             match task_arguments.run(requests).await {
-                HeartbeatError::Call(CallError::Refused(refusal)) => {
-                    task_arguments.refused.get_or_init(|| format!("the cluster refuses this node: {refusal}")).clone()
-                }
+                HeartbeatError::Call(CallError::Refused(refusal)) => task_arguments
+                    .refused
+                    .get_or_init(|| format!("the cluster refuses this node: {refusal}"))
+                    .clone(),
                 error => error.to_string(),
             }
         };
 
         // Keep the current span, so that the task's log lines contain the actor's name.
-        let task = arguments.node.scope.spawn_permanent(TaskName::Heartbeats, heartbeats.in_current_span());
+        let task = arguments
+            .node
+            .scope
+            .spawn_permanent(TaskName::Heartbeats, heartbeats.in_current_span());
         Ok(HeartbeatState { arguments, leaving, task })
     }
 
@@ -497,8 +542,11 @@ impl Actor for HeartbeatActor {
         state: &mut HeartbeatState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            // If the node has not registered, the leader does not know it, and there is nothing to report.
-            HeartbeatMessage::Leave(port) if !state.arguments.ready.load(Ordering::Relaxed) => drop(port.send(())),
+            // If the node has not registered, the leader does not know it, and there is nothing to
+            // report.
+            HeartbeatMessage::Leave(port) if !state.arguments.ready.load(Ordering::Relaxed) => {
+                drop(port.send(()))
+            }
             HeartbeatMessage::Leave(port) => drop(state.leaving.send(port)),
         }
         Ok(())

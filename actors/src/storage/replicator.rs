@@ -1,12 +1,13 @@
 //! `ReplicatorActor`: copies chunks to other storage nodes, and verifies local replicas.
 //!
-//! The work has two sources: uploads that finished before all replicas were written, and the metadata leader's orders. The actor queues the work
-//! (`queue`) and sends the chunks to their targets. It is part of the storage node's supervision tree. At most
+//! The work has two sources: uploads that finished before all replicas were written, and the
+//! metadata leader's orders. The actor queues the work (`queue`) and sends the chunks to their
+//! targets. It is part of the storage node's supervision tree. At most
 //! [`COPIES_QUEUED_MAX`](dfs_core::limit::COPIES_QUEUED_MAX) copies are queued, and
 //! [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) run at the same time.
 //!
-//! The queue is in memory only. If the process crashes, the metadata leader finds the missing replicas and orders them
-//! again.
+//! The queue is in memory only. If the process crashes, the metadata leader finds the missing
+//! replicas and orders them again.
 
 mod queue;
 
@@ -40,7 +41,8 @@ use tokio::time::{Instant, sleep_until};
 
 /// How long one attempt to verify a chunk may take.
 const VERIFY_WITHIN: Duration = Duration::from_secs(60);
-/// The pauses after failed copies to the same node: 0.5 s at first, and up to 30 s after more failures.
+/// The pauses after failed copies to the same node: 0.5 s at first, and up to 30 s after more
+/// failures.
 const TARGET_BACKOFF: Backoff = Backoff::new(500, 30_000);
 
 /// A message to the [`ReplicatorActor`].
@@ -76,7 +78,12 @@ pub struct ReplicatorHandle {
 impl Default for ReplicatorHandle {
     fn default() -> ReplicatorHandle {
         let repair_share = Arc::new(ClusterSettings::default().repair_share.into());
-        ReplicatorHandle { slot: ActorSlot::default(), pending: Arc::default(), copying: Arc::default(), repair_share }
+        ReplicatorHandle {
+            slot: ActorSlot::default(),
+            pending: Arc::default(),
+            copying: Arc::default(),
+            repair_share,
+        }
     }
 }
 
@@ -114,10 +121,13 @@ impl ReplicatorHandle {
                 (checksum, Some(address), is_urgent, CopyWork::Rebuild(sources.into()))
             }
             // The digest is a placeholder: the checksums of the parity are not known yet.
-            OrderTask::Encode { stripes, .. } => (Digest([0; 32]), None, false, CopyWork::Encode(stripes)),
+            OrderTask::Encode { stripes, .. } => {
+                (Digest([0; 32]), None, false, CopyWork::Encode(stripes))
+            }
         };
 
-        let target = copy.zip(address).map(|(copy, address)| NodeAddress { node: copy.target, address });
+        let target =
+            copy.zip(address).map(|(copy, address)| NodeAddress { node: copy.target, address });
         let permit = token.map(|token| CopyPermit::Order { checksum, token });
         let origin = CopyOrigin::Order { mark, copy, is_urgent };
         self.add(QueuedCopy { chunk, epoch, checksum, target, permit, deadline, origin, work });
@@ -125,7 +135,9 @@ impl ReplicatorHandle {
 
     fn add(&self, copy: QueuedCopy) {
         if self.slot.cast(ReplicatorMessage::Add(copy)).is_err() {
-            tracing::warn!("dropped a queued copy because the replicator is restarting; repair will make it");
+            tracing::warn!(
+                "dropped a queued copy because the replicator is restarting; repair will make it"
+            );
         }
     }
 
@@ -179,9 +191,14 @@ impl ReplicatorState {
             let me = me.clone();
             let work = async move {
                 let outcome = execute(&node, &copy).await;
-                let _ = me.send_message(ReplicatorMessage::Ended { copy, duration: now.elapsed(), outcome });
+                let _ = me.send_message(ReplicatorMessage::Ended {
+                    copy,
+                    duration: now.elapsed(),
+                    outcome,
+                });
             };
-            self.running.insert(key, self.node.scope.spawn_transient(TaskName::Replication, work).owned());
+            self.running
+                .insert(key, self.node.scope.spawn_transient(TaskName::Replication, work).owned());
         }
 
         self.timer = self.queue.next_due(now).map(|due| {
@@ -195,7 +212,12 @@ impl ReplicatorState {
     }
 
     /// Handles the end of an attempt: queues the copy for a retry, or reports its outcome.
-    fn handle_ended(&mut self, copy: QueuedCopy, duration: Duration, outcome: Result<ReplicaWritten, CopyError>) {
+    fn handle_ended(
+        &mut self,
+        copy: QueuedCopy,
+        duration: Duration,
+        outcome: Result<ReplicaWritten, CopyError>,
+    ) {
         self.running.remove(&copy.key());
 
         // Throttle non-urgent repair while clients are using this node.
@@ -220,9 +242,15 @@ impl ReplicatorState {
             }
             outcome => {
                 match &outcome {
-                    Ok(_) if matches!(copy.work, CopyWork::Encode(_)) => tracing::info!(%chunk, "parity is computed"),
-                    Ok(_) => tracing::info!(%chunk, %epoch, ?target, origin = ?copy.origin, "a copy is durable"),
-                    Err(error) => tracing::warn!(%chunk, %epoch, ?target, %error, "a copy is given up"),
+                    Ok(_) if matches!(copy.work, CopyWork::Encode(_)) => {
+                        tracing::info!(%chunk, "parity is computed")
+                    }
+                    Ok(_) => {
+                        tracing::info!(%chunk, %epoch, ?target, origin = ?copy.origin, "a copy is durable")
+                    }
+                    Err(error) => {
+                        tracing::warn!(%chunk, %epoch, ?target, %error, "a copy is given up")
+                    }
                 }
 
                 self.queue.finish(&copy, outcome.is_ok());
@@ -239,7 +267,8 @@ impl ReplicatorState {
             CopyOrigin::Upload { length } => {
                 if let (Ok(written), Some(target)) = (outcome, target) {
                     let holders = vec![target.node, self.node.id];
-                    let proofs = vec![written.proof, self.node.prove(chunk, epoch, checksum, length)];
+                    let proofs =
+                        vec![written.proof, self.node.prove(chunk, epoch, checksum, length)];
                     let report = LateReport { chunk, epoch, length, checksum, holders };
                     self.node.reports.add(Report::Copies { report, proofs });
                 }
@@ -277,20 +306,28 @@ async fn execute(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten
     if let CopyWork::Encode(stripes) = &copy.work {
         let group = (chunk.blob.number, chunk.index.group().data());
         let parity_checksums = Box::pin(encode(node, chunk.blob, stripes)).await;
-        node.reports.add(Report::Encoded { group, checksums: parity_checksums.as_ref().cloned().unwrap_or_default() });
+        node.reports.add(Report::Encoded {
+            group,
+            checksums: parity_checksums.as_ref().cloned().unwrap_or_default(),
+        });
         return parity_checksums.map(|_| ReplicaWritten { checksum, proof: CopyProof::default() });
     }
 
     // A job without a target verifies the local replica.
     let Some(target) = copy.target else {
         let verification = read_back_from_disk(node, RecordKey { chunk, epoch }, checksum);
-        let outcome = node.scope.timeout(VERIFY_WITHIN, verification).await.unwrap_or(Err(Refusal::ChunkUnreadable));
+        let outcome = node
+            .scope
+            .timeout(VERIFY_WITHIN, verification)
+            .await
+            .unwrap_or(Err(Refusal::ChunkUnreadable));
         let checksum = outcome.map_err(CopyError::Source)?;
         // The leader needs no proof when a node reports on its own replica.
         return Ok(ReplicaWritten { checksum, proof: CopyProof::default() });
     };
 
-    let permit = copy.permit.clone().ok_or(CopyError::Target(CallError::Refused(Refusal::TokenInvalid)))?;
+    let permit =
+        copy.permit.clone().ok_or(CopyError::Target(CallError::Refused(Refusal::TokenInvalid)))?;
     let job = CopyJob { chunk, epoch, target, permit };
     match &copy.work {
         CopyWork::Rebuild(sources) => {
@@ -303,7 +340,8 @@ async fn execute(node: &StorageNode, copy: &QueuedCopy) -> Result<ReplicaWritten
 
 /// Converts the result of an order for the report to the metadata leader.
 ///
-/// Returns `None` if the result says nothing about the state of either replica. Such a result is not reported.
+/// Returns `None` if the result says nothing about the state of either replica. Such a result is
+/// not reported.
 fn order_outcome(outcome: Result<ReplicaWritten, CopyError>) -> Option<OrderOutcome> {
     Some(match outcome {
         Ok(written) => OrderOutcome::Done { read_back: written.checksum },
@@ -335,11 +373,17 @@ impl Actor for ReplicatorActor {
         _: ActorRef<ReplicatorMessage>,
         node: StorageNode,
     ) -> Result<ReplicatorState, ActorProcessingErr> {
-        // The handle survives a restart of the actor but the queue does not, so reset the published progress.
+        // The handle survives a restart of the actor but the queue does not, so reset the published
+        // progress.
         node.replicator.pending.store(0, Ordering::Relaxed);
         node.replicator.copying.lock().clear();
 
-        Ok(ReplicatorState { node, queue: CopyQueue::default(), running: BTreeMap::new(), timer: None })
+        Ok(ReplicatorState {
+            node,
+            queue: CopyQueue::default(),
+            running: BTreeMap::new(),
+            timer: None,
+        })
     }
 
     async fn handle(
@@ -356,7 +400,9 @@ impl Actor for ReplicatorActor {
                     tracing::warn!(%chunk, ?target, "dropped a copy because too many are queued; repair will make it");
                 }
             }
-            ReplicatorMessage::Ended { copy, duration, outcome } => state.handle_ended(copy, duration, outcome),
+            ReplicatorMessage::Ended { copy, duration, outcome } => {
+                state.handle_ended(copy, duration, outcome)
+            }
             ReplicatorMessage::Due => {}
         }
 

@@ -1,12 +1,15 @@
 //! Keeps a storage node's revocation list up to date.
 //!
-//! The node fetches the list from the metadata leader, applies it to its endpoint, and saves it. The saved list applies from the start of the process, even if no leader responds.
+//! The node fetches the list from the metadata leader, applies it to its endpoint, and saves it.
+//! The saved list applies from the start of the process, even if no leader responds.
 //!
-//! After each registration, the node fetches the whole list again. If the node has entries that the leader lacks, a metadata recovery lost them, and the node sends them back.
-//! It then reports that the leader has all its entries, because clients wait for that report.
+//! After each registration, the node fetches the whole list again. If the node has entries that the
+//! leader lacks, a metadata recovery lost them, and the node sends them back. It then reports that
+//! the leader has all its entries, because clients wait for that report.
 //! The node also fetches a page again if its signer is revoked.
 //!
-//! The `HeartbeatActor` runs the [`RevocationKeeper`], and passes it the length of the leader's list. Heartbeats never wait for a fetch.
+//! The `HeartbeatActor` runs the [`RevocationKeeper`], and passes it the length of the leader's
+//! list. Heartbeats never wait for a fetch.
 
 use dfs_core::format::{Behaviour, FormatLevel};
 use dfs_core::id::Incarnation;
@@ -62,7 +65,11 @@ impl LocalList {
     /// Returns the number of the next page to fetch, or `None` if the list is complete.
     fn next_page(&self) -> Option<usize> {
         let entries = self.fetched_entries();
-        if (entries as u64) < self.leader_entries { Some(entries / REVOCATIONS_PAGE_MAX) } else { None }
+        if (entries as u64) < self.leader_entries {
+            Some(entries / REVOCATIONS_PAGE_MAX)
+        } else {
+            None
+        }
     }
 
     fn fetched_entries(&self) -> usize {
@@ -72,8 +79,10 @@ impl LocalList {
     /// Returns the earlier pages with entries that the leader lacks, and drops the others.
     fn lost_pages(&mut self) -> Vec<SignedRevocations> {
         if !self.earlier.is_empty() {
-            let current_entries: BTreeSet<_> = self.fetched.iter().flat_map(|page| &page.entries).collect();
-            self.earlier.retain(|page| page.entries.iter().any(|entry| !current_entries.contains(entry)));
+            let current_entries: BTreeSet<_> =
+                self.fetched.iter().flat_map(|page| &page.entries).collect();
+            self.earlier
+                .retain(|page| page.entries.iter().any(|entry| !current_entries.contains(entry)));
         }
         self.earlier.clone()
     }
@@ -82,11 +91,16 @@ impl LocalList {
 impl RevocationKeeper {
     /// Loads the saved list, and applies it to the endpoint.
     ///
-    /// If the list is unreadable, the node starts with an empty one until it has fetched the leader's.
+    /// If the list is unreadable, the node starts with an empty one until it has fetched the
+    /// leader's.
     ///
     /// # Errors
     /// The node was killed.
-    pub async fn open(scope: Scope, endpoint: Endpoint, disk: Arc<dyn Disk>) -> Result<RevocationKeeper, Killed> {
+    pub async fn open(
+        scope: Scope,
+        endpoint: Endpoint,
+        disk: Arc<dyn Disk>,
+    ) -> Result<RevocationKeeper, Killed> {
         let source_disk = disk.clone();
         let earlier = scope.blocking(move || revocation_file::load(&*source_disk)).await?.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the saved revocation list; it is fetched from the metadata leader");
@@ -103,7 +117,9 @@ impl RevocationKeeper {
 
     /// Records the Raft members and the list's length from a heartbeat reply, and starts an update.
     pub(crate) fn take_reply(&self, reply: &HeartbeatReply) {
-        self.endpoint.validator().set_members(reply.members.iter().map(|member| member.node).collect());
+        self.endpoint
+            .validator()
+            .set_members(reply.members.iter().map(|member| member.node).collect());
 
         {
             let mut list = self.list.lock();
@@ -114,8 +130,13 @@ impl RevocationKeeper {
         self.heartbeat.notify_one();
     }
 
-    /// Keeps the list in sync with the leader's. Call this after each registration; it never returns.
-    pub(crate) async fn follow(&self, leader: &MetadataLeader, incarnation: Incarnation) -> std::convert::Infallible {
+    /// Keeps the list in sync with the leader's. Call this after each registration; it never
+    /// returns.
+    pub(crate) async fn follow(
+        &self,
+        leader: &MetadataLeader,
+        incarnation: Incarnation,
+    ) -> std::convert::Infallible {
         // Set all pages aside, so that the whole list is fetched again and compared with them.
         {
             let LocalList { earlier, fetched, .. } = &mut *self.list.lock();
@@ -151,7 +172,8 @@ impl RevocationKeeper {
 
     /// Confirms to the leader that it has all of this node's entries.
     ///
-    /// The report includes the number of entries that this node has saved. It is skipped if that number equals `last_report`.
+    /// The report includes the number of entries that this node has saved. It is skipped if that
+    /// number equals `last_report`.
     async fn report(
         &self,
         leader: &MetadataLeader,
@@ -160,13 +182,16 @@ impl RevocationKeeper {
     ) -> Result<(), CallError> {
         let saved_entries = match &*self.list.lock() {
             list if !list.level.has(Behaviour::KeyAdmission) => return Ok(()),
-            // Report even if the list could not be saved, so that clients do not wait for a full disk.
+            // Report even if the list could not be saved, so that clients do not wait for a full
+            // disk.
             list if list.is_unsaved => 0,
             list => list.fetched_entries() as u64,
         };
 
         if *last_report != Some(saved_entries) {
-            leader.call(&ReportRevocations { incarnation, saved: saved_entries }, |_| CALL_WITHIN).await?;
+            leader
+                .call(&ReportRevocations { incarnation, saved: saved_entries }, |_| CALL_WITHIN)
+                .await?;
             *last_report = Some(saved_entries);
         }
         Ok(())
@@ -174,11 +199,17 @@ impl RevocationKeeper {
 
     /// Fetches new entries from the leader, and sends back any entries that the leader lost.
     ///
-    /// `checked_entries` is the length that the list had when the signers of its pages were last checked.
-    async fn update(&self, leader: &MetadataLeader, checked_entries: &mut usize) -> Result<(), CallError> {
+    /// `checked_entries` is the length that the list had when the signers of its pages were last
+    /// checked.
+    async fn update(
+        &self,
+        leader: &MetadataLeader,
+        checked_entries: &mut usize,
+    ) -> Result<(), CallError> {
         self.fetch(leader).await?;
 
-        // A new entry may revoke the signer of an older page, so check the signers whenever the length changes.
+        // A new entry may revoke the signer of an older page, so check the signers whenever the
+        // length changes.
         let entries = self.list.lock().fetched_entries();
         if entries != *checked_entries {
             self.set_aside_invalid_pages();
@@ -191,7 +222,8 @@ impl RevocationKeeper {
 
     /// Sets aside the first page whose signer is no longer valid, and all later pages.
     ///
-    /// The next fetch replaces them with newly signed pages. This is necessary because a leader would refuse to take the invalid page back after a recovery.
+    /// The next fetch replaces them with newly signed pages. This is necessary because a leader
+    /// would refuse to take the invalid page back after a recovery.
     fn set_aside_invalid_pages(&self) {
         let Some(cluster) = self.endpoint.cluster() else { return };
         let pages = self.list.lock().fetched.clone();
@@ -199,7 +231,9 @@ impl RevocationKeeper {
         let Some((_, older_pages)) = pages.split_last() else { return };
 
         let is_invalid = |page: &SignedRevocations| {
-            self.endpoint.signer(&SignedRevocations::message(cluster.id, &page.entries), &page.signature).is_none()
+            self.endpoint
+                .signer(&SignedRevocations::message(cluster.id, &page.entries), &page.signature)
+                .is_none()
         };
         if let Some(first_invalid) = older_pages.iter().position(is_invalid) {
             let LocalList { earlier, fetched, .. } = &mut *self.list.lock();
@@ -219,9 +253,12 @@ impl RevocationKeeper {
             let list = &mut *self.list.lock();
             let is_last = page.entries.len() < REVOCATIONS_PAGE_MAX;
 
-            // Keep the replaced page unless the new one extends it. After a recovery, the new page may lack some entries.
-            let diverging_pages =
-                list.fetched.drain(page_number..).filter(|old| !page.entries.starts_with(&old.entries));
+            // Keep the replaced page unless the new one extends it. After a recovery, the new page
+            // may lack some entries.
+            let diverging_pages = list
+                .fetched
+                .drain(page_number..)
+                .filter(|old| !page.entries.starts_with(&old.entries));
             list.earlier.extend(diverging_pages);
             list.fetched.push(page);
             list.is_unsaved = true;
@@ -241,9 +278,11 @@ impl RevocationKeeper {
         for page in lost_pages {
             match leader.call(&ReturnRevocations(page.clone()), |_| CALL_WITHIN).await {
                 Err(CallError::Refused(Refusal::NotPermitted)) => {
-                    let entries: Vec<String> = page.entries.iter().map(ToString::to_string).collect();
+                    let entries: Vec<String> =
+                        page.entries.iter().map(ToString::to_string).collect();
                     tracing::warn!(
-                        "a recovery has lost revocations whose signer is no longer valid; revoke these again: {}",
+                        "a recovery has lost revocations whose signer is no longer valid; revoke \
+                         these again: {}",
                         entries.join(", ")
                     );
 

@@ -1,9 +1,11 @@
 //! `ScrubActor`: checks the chunks that this storage node has on its disk.
 //!
-//! - It reads every chunk once in `scrub_period_ms`. A damaged chunk is reported to the metadata leader, and repaired.
-//! - Some minutes after each start and then daily, it compares all its chunks with the metadata (`inventory`). In between,
-//!   it deletes the replicas that the leader lists as surplus.
-//! - Within seconds of a write, it asks the leader about the new chunk, and deletes it if no file can use it (`recent_writes`).
+//! - It reads every chunk once in `scrub_period_ms`. A damaged chunk is reported to the metadata
+//!   leader, and repaired.
+//! - Some minutes after each start and then daily, it compares all its chunks with the metadata
+//!   (`inventory`). In between, it deletes the replicas that the leader lists as surplus.
+//! - Within seconds of a write, it asks the leader about the new chunk, and deletes it if no file
+//!   can use it (`recent_writes`).
 //!
 //! The first two tasks walk the chunk index in key order, with pauses.
 
@@ -59,7 +61,8 @@ pub struct ScrubHandle {
     pub slot: ActorSlot<ScrubMessage>,
     /// The chunks whose ids the current metadata never allocated.
     unknown: Arc<Mutex<UnknownChunks>>,
-    /// The last value of [`HeartbeatReply::discarded_before`](dfs_core::wire::membership::HeartbeatReply::discarded_before).
+    /// The last value of
+    /// [`HeartbeatReply::discarded_before`](dfs_core::wire::membership::HeartbeatReply::discarded_before).
     discarded_before: Arc<Mutex<Option<BlobNumber>>>,
     /// The time in which all chunks are read once, in milliseconds.
     period_ms: Arc<AtomicU64>,
@@ -182,7 +185,8 @@ impl ScrubArguments {
     async fn scrub_pass(&self, mut after: Option<RecordKey>) -> Result<(), StoreError> {
         let store = &self.node.store;
         let mut last_readable = None;
-        // Stop at the current last key, so that the pass ends even while new chunks arrive. The next pass reads them.
+        // Stop at the current last key, so that the pass ends even while new chunks arrive. The
+        // next pass reads them.
         let end = store.last().await?;
 
         loop {
@@ -197,7 +201,8 @@ impl ScrubArguments {
                 }
                 after = Some(chunk.key);
 
-                // Sleep for the rest of the chunk's time budget. Do so in steps, because the scrub period may change.
+                // Sleep for the rest of the chunk's time budget. Do so in steps, because the scrub
+                // period may change.
                 let budget = || self.handle.time_budget(chunk.bytes, store_bytes);
                 while start.elapsed() < budget() {
                     let remaining_time = budget().saturating_sub(start.elapsed());
@@ -209,7 +214,8 @@ impl ScrubArguments {
                 }
             }
 
-            // Ignore errors such as a full disk: after a restart, scrubbing merely resumes from an earlier position.
+            // Ignore errors such as a full disk: after a restart, scrubbing merely resumes from an
+            // earlier position.
             let _ = store.save_scrubbed(after).await;
             if chunks_in_pass.count() < SCRUB_PAGE {
                 return Ok(());
@@ -219,9 +225,11 @@ impl ScrubArguments {
 
     /// Reads a chunk from disk, and returns true if it is intact.
     ///
-    /// `last_readable` is a chunk that was read successfully just before. It helps to tell a damaged chunk from an offline disk.
+    /// `last_readable` is a chunk that was read successfully just before. It helps to tell a
+    /// damaged chunk from an offline disk.
     async fn verify(&self, chunk: &StoredChunk, last_readable: Option<RecordKey>) -> bool {
-        let outcome = read_from_disk(&self.node, chunk.key, last_readable, SCRUB_RESTART_PAUSE).await;
+        let outcome =
+            read_from_disk(&self.node, chunk.key, last_readable, SCRUB_RESTART_PAUSE).await;
         if let Err(refusal) = &outcome
             && !matches!(refusal, Refusal::ChunkMissing | Refusal::Stopping)
         {
@@ -243,8 +251,10 @@ impl Actor for ScrubActor {
         arguments: ScrubArguments,
     ) -> Result<ScrubState, ActorProcessingErr> {
         let scope = arguments.node.scope.clone();
-        let inventories = scope.spawn_permanent(TaskName::Inventory, arguments.clone().take_inventories());
-        let recent_writes = scope.spawn_permanent(TaskName::RecentWrites, arguments.clone().check_recent_writes());
+        let inventories =
+            scope.spawn_permanent(TaskName::Inventory, arguments.clone().take_inventories());
+        let recent_writes =
+            scope.spawn_permanent(TaskName::RecentWrites, arguments.clone().check_recent_writes());
         let scrubbing = scope.spawn_permanent(TaskName::Scrub, arguments.scrub());
 
         Ok(ScrubState { tasks: [inventories, recent_writes, scrubbing] })

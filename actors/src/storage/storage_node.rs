@@ -79,11 +79,16 @@ impl StorageNode {
 
     /// Checks that a request's token grants `permission`.
     ///
-    /// Expiry is checked against the cluster time in the leader's last reply, so tokens do not expire while the leader is unreachable.
+    /// Expiry is checked against the cluster time in the leader's last reply, so tokens do not
+    /// expire while the leader is unreachable.
     ///
     /// # Errors
     /// [`Refusal::TokenInvalid`] or [`Refusal::TokenExpired`].
-    pub fn check_token(&self, permission: &Permission<'_>, token: Option<&Token>) -> Result<(), Refusal> {
+    pub fn check_token(
+        &self,
+        permission: &Permission<'_>,
+        token: Option<&Token>,
+    ) -> Result<(), Refusal> {
         let (key, token) = self.store.key().zip(token).ok_or(Refusal::TokenInvalid)?;
         key.check(permission, token, self.time.get())
     }
@@ -91,7 +96,9 @@ impl StorageNode {
     /// Signs a proof for the metadata leader that this node has a durable replica of a chunk.
     #[must_use]
     pub fn prove(&self, chunk: ChunkId, epoch: Epoch, checksum: Digest, length: u32) -> CopyProof {
-        self.store.key().map_or(CopyProof::default(), |key| key.prove(chunk, epoch, checksum, length))
+        self.store
+            .key()
+            .map_or(CopyProof::default(), |key| key.prove(chunk, epoch, checksum, length))
     }
 
     /// Records that an upload's write ended, successfully or not.

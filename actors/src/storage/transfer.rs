@@ -1,7 +1,7 @@
 //! Transfers: tasks that receive, store and send chunks.
 //!
-//! The `ChunkStoreActor` starts one task for each transfer. The task moves the bytes between a network stream and the
-//! chunk store. The bytes never pass through the mailbox of an actor.
+//! The `ChunkStoreActor` starts one task for each transfer. The task moves the bytes between a
+//! network stream and the chunk store. The bytes never pass through the mailbox of an actor.
 //!
 //! - [`primary_write`]: stores a chunk from a client and forwards the chunk to the other replicas.
 //! - [`forward`]: sends the chunk from the first storage node (the primary) to one of the others.
@@ -13,7 +13,8 @@
 //! - [`check`]: verifies stored chunks for a client.
 //! - [`held`]: lists which chunks are stored here, so that an interrupted upload can resume.
 //!
-//! Transfers have no deadline. A transfer fails if its peer is silent or makes no progress, or if the local disk hangs.
+//! Transfers have no deadline. A transfer fails if its peer is silent or makes no progress, or if
+//! the local disk hangs.
 
 pub mod check;
 pub mod copy;
@@ -37,7 +38,9 @@ use std::time::Duration;
 const STALL: Duration = Duration::from_millis(TRANSFER_STALL_MS);
 /// The timeouts of a transfer that cannot fail over to another node.
 ///
-/// QUIC's idle timeout is not enough. If this process was suspended, QUIC mistakes the pause for a slow network, and takes much longer than usual to notice that the peer is gone (RFC 9000, section 10.1).
+/// QUIC's idle timeout is not enough. If this process was suspended, QUIC mistakes the pause for a
+/// slow network, and takes much longer than usual to notice that the peer is gone (RFC 9000,
+/// section 10.1).
 const LIMITS: TransferLimits = TransferLimits { silence: STALL, stall: STALL };
 
 /// The reason why a transfer failed.
@@ -53,7 +56,8 @@ pub enum TransferError {
 
 /// Runs an operation on the local disk with a timeout.
 ///
-/// Without it, a hung disk would make the peer wait forever, because the peer still receives keep-alives.
+/// Without it, a hung disk would make the peer wait forever, because the peer still receives
+/// keep-alives.
 async fn on_disk<T, E: Into<Refusal>>(
     node: &StorageNode,
     operation: impl Future<Output = Result<T, E>>,
@@ -66,7 +70,8 @@ async fn on_disk<T, E: Into<Refusal>>(
 
 /// Sends a chunk to a replica, and listens for its reply at the same time.
 ///
-/// Listening early lets this node see the replica's keep-alives, or its refusal. `is_broken` recognizes the send error that means a broken stream.
+/// Listening early lets this node see the replica's keep-alives, or its refusal. `is_broken`
+/// recognizes the send error that means a broken stream.
 async fn send_and_listen<T, E: From<CallError>>(
     sending: impl Future<Output = Result<(), E>>,
     is_broken: impl Fn(&E) -> bool,
@@ -78,7 +83,8 @@ async fn send_and_listen<T, E: From<CallError>>(
         biased;
         send_result = sending => match send_result {
             Ok(()) => Ok(listening.await?),
-            // A replica that refuses a chunk stops the stream and sends the reason. Prefer that reason to the send error.
+            // A replica that refuses a chunk stops the stream and sends the reason. Prefer that
+            // reason to the send error.
             Err(error) if is_broken(&error) => Err(listening.await.err().map_or(error, E::from)),
             Err(error) => Err(error),
         },

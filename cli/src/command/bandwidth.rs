@@ -24,7 +24,8 @@ pub struct TransferArgs {
 /// The option `--bwlimit`.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct BandwidthArgs {
-    /// Send at most this much per second, and receive as much, such as 500K or 10MiB; a plain number is KiB
+    /// Send at most this much per second, and receive as much, such as 500K or 10MiB; a plain
+    /// number is KiB
     #[arg(long, value_name = "RATE")]
     bwlimit: Option<RateLimit>,
 }
@@ -38,11 +39,15 @@ impl BandwidthArgs {
 
 impl TransferArgs {
     /// Returns these options for the cluster that `paths` are in, like [`ClusterArgs::of`].
-    pub fn of<'a>(&self, paths: impl IntoIterator<Item = &'a RemotePath>) -> Result<TransferArgs, Failure> {
+    pub fn of<'a>(
+        &self,
+        paths: impl IntoIterator<Item = &'a RemotePath>,
+    ) -> Result<TransferArgs, Failure> {
         Ok(TransferArgs { cluster: self.cluster.of(paths)?, ..*self })
     }
 
-    /// Creates a client of the cluster, like [`ClusterArgs::client`]. All its transfers share the limit.
+    /// Creates a client of the cluster, like [`ClusterArgs::client`]. All its transfers share the
+    /// limit.
     pub fn client(&self, world: &World) -> Result<Client, Failure> {
         connect::open(world, &self.cluster.path()?, self.bandwidth.limit(self.cluster.settings()))
     }

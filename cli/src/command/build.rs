@@ -1,6 +1,7 @@
 //! Identifies this build of the program.
 //!
-//! `main` passes the git commit in at run time, so that a new commit does not rebuild the libraries.
+//! `main` passes the git commit in at run time, so that a new commit does not rebuild the
+//! libraries.
 
 use dfs_core::build::{Build, GitCommit};
 use dfs_core::format::LevelRange;
@@ -11,7 +12,8 @@ pub static STAMP: OnceLock<&str> = OnceLock::new();
 
 /// Returns the version and the git commit, such as `0.1.0+8d6aba2c31`.
 ///
-/// The commit is missing if [`STAMP`] is unset, or if the program was built outside a git work tree.
+/// The commit is missing if [`STAMP`] is unset, or if the program was built outside a git work
+/// tree.
 pub fn version() -> &'static str {
     STAMP.get().copied().unwrap_or(env!("CARGO_PKG_VERSION"))
 }

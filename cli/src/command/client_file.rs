@@ -31,7 +31,12 @@ pub struct ClientFileArgs {
 impl ClientFileArgs {
     /// Converts the options into a request for a client file.
     pub fn request(&self) -> ClientFileRequest {
-        ClientFileRequest { output: self.output.clone(), days: self.days, ca_dir: self.ca_dir.clone(), notes: NOTES }
+        ClientFileRequest {
+            output: self.output.clone(),
+            days: self.days,
+            ca_dir: self.ca_dir.clone(),
+            notes: NOTES,
+        }
     }
 
     /// Returns true if `--output` or `--ca-dir` was given.
@@ -42,7 +47,8 @@ impl ClientFileArgs {
     /// Creates a key and a certificate for `name` in the cluster of `client`. Writes nothing.
     ///
     /// # Errors
-    /// The authority is missing or belongs to another cluster, the name is invalid, or the file cannot be created.
+    /// The authority is missing or belongs to another cluster, the name is invalid, or the file
+    /// cannot be created.
     pub async fn prepare(
         &self,
         world: &World,
@@ -65,7 +71,8 @@ pub fn own_authority(cluster: &ClusterChoice) -> Option<PathBuf> {
 
 /// Returns true if a new key needs an invitation instead of a client file.
 ///
-/// That is the case if the cluster signs certificates itself, and its root key is not on this machine.
+/// That is the case if the cluster signs certificates itself, and its root key is not on this
+/// machine.
 pub fn needs_invitations(cluster: &ClusterChoice, client: &Client) -> bool {
     client.joining().credentials().is_renewable() && own_authority(cluster).is_none()
 }
@@ -88,19 +95,30 @@ mod tests {
             CertificateDirectory::new(directory.path(), NOTES).complete(&world, []).unwrap();
         }
 
-        let text = "addresses = ['10.0.0.1:7001']\nca = 'ca.pem'\ncertificate = 'client.pem'\nkey = 'client.key'";
+        let text = "addresses = ['10.0.0.1:7001']\nca = 'ca.pem'\ncertificate = 'client.pem'\nkey \
+                    = 'client.key'";
         std::fs::write(home.path().join("client.toml"), text).unwrap();
         let own_file = ClusterFile::find(home.path()).unwrap();
 
         let path = other.path().join("alice.toml");
         let prepare = |output: &Path, ca_dir: Option<&Path>, name| {
-            let arguments = ClientFileArgs { output: Some(output.into()), days: 1, ca_dir: ca_dir.map(Into::into) };
+            let arguments = ClientFileArgs {
+                output: Some(output.into()),
+                days: 1,
+                ca_dir: ca_dir.map(Into::into),
+            };
             arguments.request().prepare(&world, own_file.clone(), ClusterId(7), Role::Client, name)
         };
 
-        assert_eq!(prepare(&path, Some(other.path()), "alice").unwrap_err().kind, FailureKind::Usage);
+        assert_eq!(
+            prepare(&path, Some(other.path()), "alice").unwrap_err().kind,
+            FailureKind::Usage
+        );
         assert_eq!(prepare(&path, None, "../alice").unwrap_err().kind, FailureKind::Usage);
-        assert_eq!(prepare(&path.join("a"), None, "alice").unwrap_err().kind, FailureKind::LocalFile);
+        assert_eq!(
+            prepare(&path.join("a"), None, "alice").unwrap_err().kind,
+            FailureKind::LocalFile
+        );
 
         let prepared = prepare(&path, None, "alice").unwrap();
         assert!(!path.exists() && !format!("{prepared:?}").contains("PRIVATE"));
@@ -108,7 +126,10 @@ mod tests {
         let issued = prepared.write().unwrap();
         assert_eq!(prepare(&path, None, "alice").unwrap_err().kind, FailureKind::AlreadyExists);
         let certificates = CertificateDirectory::new(home.path(), NOTES).list().unwrap();
-        assert_eq!((certificates[0].name.as_str(), certificates[0].key.to_string()), ("alice", issued.key.clone()));
+        assert_eq!(
+            (certificates[0].name.as_str(), certificates[0].key.to_string()),
+            ("alice", issued.key.clone())
+        );
 
         drop(home);
         let file = ClusterFile::find(&path).unwrap();

@@ -10,19 +10,27 @@ pub fn check_can_confirm(is_confirmed: bool) -> Result<(), Failure> {
         return Ok(());
     }
 
-    Err(Failure::new(FailureKind::Usage, "cannot ask for confirmation: standard input is not a terminal")
-        .hint("use --yes to go on without confirmation"))
+    Err(Failure::new(
+        FailureKind::Usage,
+        "cannot ask for confirmation: standard input is not a terminal",
+    )
+    .hint("use --yes to go on without confirmation"))
 }
 
 /// Asks the user a yes-or-no question on the terminal, without blocking other tasks.
 pub async fn confirmed(world: &World, question: String) -> Result<bool, Failure> {
     let ask = move || ask(&question, |answer| io::stdin().read_line(answer));
     let answer = world.scope.blocking(ask).await.map_err(|_| Failure::interrupted())?;
-    answer.map_err(|cause| Failure::new(FailureKind::Usage, format_args!("cannot read the answer: {cause}")))
+    answer.map_err(|cause| {
+        Failure::new(FailureKind::Usage, format_args!("cannot read the answer: {cause}"))
+    })
 }
 
 /// Prints a question, waits for the answer, and returns true if it is yes.
-fn ask(question: &str, read_line: impl FnOnce(&mut String) -> io::Result<usize>) -> io::Result<bool> {
+fn ask(
+    question: &str,
+    read_line: impl FnOnce(&mut String) -> io::Result<usize>,
+) -> io::Result<bool> {
     // Unlock standard error before waiting, so that another task can report an interruption.
     {
         let mut terminal = io::stderr().lock();

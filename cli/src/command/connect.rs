@@ -20,7 +20,8 @@ pub const CLUSTER_VARIABLE: &str = "DFS_CLUSTER";
 /// The option with which every command selects its cluster.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ClusterChoice {
-    /// Name of the cluster, or path of its directory or file [default: $DFS_CLUSTER, the local cluster, or the joined one]
+    /// Name of the cluster, or path of its directory or file [default: $DFS_CLUSTER, the local
+    /// cluster, or the joined one]
     #[arg(long, value_name = "NAME|PATH")]
     pub cluster: Option<PathBuf>,
 }
@@ -28,13 +29,16 @@ pub struct ClusterChoice {
 impl ClusterChoice {
     /// Returns the name or path from `--cluster`, else from `$DFS_CLUSTER`.
     pub fn given(&self) -> Option<PathBuf> {
-        let variable = || std::env::var_os(CLUSTER_VARIABLE).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let variable = || {
+            std::env::var_os(CLUSTER_VARIABLE).filter(|value| !value.is_empty()).map(PathBuf::from)
+        };
         self.cluster.clone().or_else(variable)
     }
 
     /// Returns the cluster's name, if the user selected the cluster by name and not by path.
     ///
-    /// An argument that is a valid name counts as a path only if no cluster has that name, and a local file or directory does.
+    /// An argument that is a valid name counts as a path only if no cluster has that name, and a
+    /// local file or directory does.
     pub fn name(&self) -> Option<ClusterName> {
         let argument = self.given()?;
         let name: ClusterName = argument.to_str()?.parse().ok()?;
@@ -45,7 +49,9 @@ impl ClusterChoice {
 
     /// Returns the path of the cluster directory or cluster file.
     ///
-    /// The default is the local cluster or, if there is none, the cluster that this user joined. The local cluster comes first, so that an experiment does not reach a production cluster by accident.
+    /// The default is the local cluster or, if there is none, the cluster that this user joined.
+    /// The local cluster comes first, so that an experiment does not reach a production cluster by
+    /// accident.
     ///
     /// # Errors
     /// No cluster has the given name, or there is no home directory.
@@ -91,7 +97,10 @@ impl ClusterArgs {
     /// # Errors
     /// No cluster has this name.
     pub fn named(&self, name: &ClusterName) -> Result<ClusterArgs, Failure> {
-        Ok(ClusterArgs { choice: ClusterChoice { cluster: Some(name.path()?) }, timeout: self.timeout })
+        Ok(ClusterArgs {
+            choice: ClusterChoice { cluster: Some(name.path()?) },
+            timeout: self.timeout,
+        })
     }
 
     /// Creates a client of the cluster. Does not connect yet.
@@ -104,7 +113,9 @@ impl ClusterArgs {
 
     /// Creates a client for commands that only show the state of the cluster.
     ///
-    /// By default it waits only 5 s for a leader, because these commands can show some of the state without one. If this user has no cluster file, but can read the machine's directory, the client uses the host's key.
+    /// By default it waits only 5 s for a leader, because these commands can show some of the state
+    /// without one. If this user has no cluster file, but can read the machine's directory, the
+    /// client uses the host's key.
     ///
     /// # Errors
     /// The same as for [`client`](Self::client).
@@ -141,7 +152,8 @@ impl ClusterArgs {
 
 /// Creates a client from a cluster file, or from the directory that contains one.
 ///
-/// The file holds the addresses and certificates that a client needs. The client does not connect yet.
+/// The file holds the addresses and certificates that a client needs. The client does not connect
+/// yet.
 pub fn open(world: &World, path: &Path, settings: ClientSettings) -> Result<Client, Failure> {
     Ok(Client::from_file(world, path, settings)?)
 }

@@ -1,6 +1,7 @@
 //! Lists and revokes the descendants of a key, user or host that is being removed.
 //!
-//! A descendant is a credential that was created with the removed one, directly or indirectly. `certs revoke`, `users remove` and `nodes remove --host` share this code.
+//! A descendant is a credential that was created with the removed one, directly or indirectly.
+//! `certs revoke`, `users remove` and `nodes remove --host` share this code.
 
 use crate::view::output::note;
 use crate::view::table::count;
@@ -15,7 +16,8 @@ use dfs_core::wire::metadata::{Credential, CredentialInfo, Maker};
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct DescentArgs {
-    /// Also end all that descends from it and was made since then: a time in UTC such as "2026-11-22 08:30", or an age such as 12h
+    /// Also end all that descends from it and was made since then: a time in UTC such as
+    /// "2026-11-22 08:30", or an age such as 12h
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     made_since: Option<Moment>,
 }
@@ -27,11 +29,16 @@ impl DescentArgs {
     }
 
     /// Finds the credentials that descend from `ancestor`. Changes nothing.
-    pub async fn prepare(self, client: &Client, ancestor: Ancestor) -> Result<PreparedDescent, Failure> {
+    pub async fn prepare(
+        self,
+        client: &Client,
+        ancestor: Ancestor,
+    ) -> Result<PreparedDescent, Failure> {
         let since = match self.made_since {
             None => None,
             Some(moment) => {
-                // Use the leader's clock, because the leader recorded when each credential was made.
+                // Use the leader's clock, because the leader recorded when each credential was
+                // made.
                 let now = client.joining().probe(Vec::new()).await?.time;
                 let age_ms = whole_milliseconds(moment.age(now, "--made-since")?);
                 Some(WallTime(now.0.saturating_sub(age_ms)))
@@ -45,18 +52,23 @@ impl DescentArgs {
 /// Revokes the descendants that `prepared` selects, and prints the outcome for each.
 pub async fn finish(client: &Client, prepared: PreparedDescent) -> Result<(), Failure> {
     let has_unknown_maker = |info: &&CredentialInfo| {
-        let is_user_key = matches!(info.credential, Credential::UserKey(..) | Credential::AccessKey(_));
+        let is_user_key =
+            matches!(info.credential, Credential::UserKey(..) | Credential::AccessKey(_));
         is_user_key && info.made.is_none() && !info.state.has_ended()
     };
     let unknown_count = prepared.credentials().filter(has_unknown_maker).count() as u64;
 
     let descendants = client.admin().end_descendants(prepared).await;
-    let add_hint = |error| Failure::from(error).hint("not all that descends from it has ended; run this again");
+    let add_hint = |error| {
+        Failure::from(error).hint("not all that descends from it has ended; run this again")
+    };
     report(&descendants.map_err(add_hint)?, "has ended");
 
     if unknown_count > 0 {
         let keys = count(unknown_count, "key of a user is", "keys of users are");
-        note(format_args!("{keys} from before format level 2, with maker unknown: check `dfs-cli certs list`"));
+        note(format_args!(
+            "{keys} from before format level 2, with maker unknown: check `dfs-cli certs list`"
+        ));
     }
 
     Ok(())
@@ -81,13 +93,17 @@ pub fn report(descendants: &[Descendant], revoked_label: &str) {
             Maker::Key { name, .. } => format!("made by {name}"),
         };
 
-        let creation_time = info.made.map(|creation_time| format!(", {} UTC", utc(creation_time))).unwrap_or_default();
+        let creation_time = info
+            .made
+            .map(|creation_time| format!(", {} UTC", utc(creation_time)))
+            .unwrap_or_default();
         note(format_args!("  {outcome}: {} ({maker}{creation_time})", info.credential));
     }
 
     if descendants.iter().any(|descendant| descendant.fate == Fate::Stays) {
         note(
-            "end what you do not trust with `certs revoke`, `s3 key revoke` and `revoke`, or all since a theft with --made-since TIME",
+            "end what you do not trust with `certs revoke`, `s3 key revoke` and `revoke`, or all \
+             since a theft with --made-since TIME",
         );
     }
 }

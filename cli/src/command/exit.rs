@@ -14,7 +14,11 @@ const CODES: [(u8, FailureKind, &str); 14] = [
     (7, FailureKind::Integrity, "stored data is damaged or cannot be read"),
     (8, FailureKind::LocalFile, "a local file cannot be read or written"),
     (9, FailureKind::SourceChanged, "a local file changed while it was uploaded"),
-    (10, FailureKind::Incomplete, "some nodes of the local cluster did not start, or copies are missing or misplaced"),
+    (
+        10,
+        FailureKind::Incomplete,
+        "some nodes of the local cluster did not start, or copies are missing or misplaced",
+    ),
     (11, FailureKind::Denied, "access denied: you lack a right"),
     (12, FailureKind::QuotaExceeded, "a quota is full"),
     (130, FailureKind::Interrupted, "interrupted by Ctrl-C or SIGTERM"),
@@ -32,7 +36,10 @@ pub fn kind_of(code: i32) -> Option<FailureKind> {
 
 /// Formats the list of all exit codes for `--help`.
 pub fn help() -> String {
-    format!("Exit codes:\n{}", CODES.map(|(code, _, meaning)| format!("  {code:>3}  {meaning}")).join("\n"))
+    format!(
+        "Exit codes:\n{}",
+        CODES.map(|(code, _, meaning)| format!("  {code:>3}  {meaning}")).join("\n")
+    )
 }
 
 #[cfg(test)]

@@ -12,7 +12,8 @@ use std::path::PathBuf;
 /// The option with which commands select the directory of the machine.
 #[derive(Args, Clone, Debug, Default)]
 pub struct MachineArgs {
-    /// Directory with the settings and keys of this machine [default: $DFS_MACHINE, or /var/lib/dfs]
+    /// Directory with the settings and keys of this machine [default: $DFS_MACHINE, or
+    /// /var/lib/dfs]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }
@@ -20,7 +21,8 @@ pub struct MachineArgs {
 impl MachineArgs {
     /// Returns the absolute path of the machine's directory.
     pub fn path(&self) -> PathBuf {
-        let variable = || std::env::var_os("DFS_MACHINE").filter(|value| !value.is_empty()).map(PathBuf::from);
+        let variable =
+            || std::env::var_os("DFS_MACHINE").filter(|value| !value.is_empty()).map(PathBuf::from);
         let path = self.dir.clone().or_else(variable).unwrap_or_else(|| DEFAULT.into());
         std::path::absolute(&path).unwrap_or(path)
     }

@@ -17,6 +17,7 @@ pub fn directory_name() -> impl TypedValueParser<Value = FileName> {
 ///
 /// It must not be empty, because an unset shell variable would then select everything.
 pub fn name_prefix() -> impl TypedValueParser<Value = NameBytes> {
-    OsStringValueParser::new()
-        .try_map(|prefix| if prefix.is_empty() { Err("a prefix must not be empty") } else { Ok(prefix.into()) })
+    OsStringValueParser::new().try_map(|prefix| {
+        if prefix.is_empty() { Err("a prefix must not be empty") } else { Ok(prefix.into()) }
+    })
 }

@@ -5,7 +5,8 @@ use dfs_client::failure::{Failure, FailureKind};
 
 /// Runs `action` on each argument.
 ///
-/// Like `cp` and `rm`, it reports a failure and continues. It stops early if the cluster is unavailable, standard output is closed, or the command is interrupted.
+/// Like `cp` and `rm`, it reports a failure and continues. It stops early if the cluster is
+/// unavailable, standard output is closed, or the command is interrupted.
 ///
 /// # Errors
 /// At least one argument failed. If all failures are of the same kind, the error has that kind too.
@@ -19,7 +20,9 @@ pub async fn for_each<T>(
         match failure.kind {
             // A closed output exits with code 0, which must not hide the earlier failures.
             FailureKind::OutputClosed if !failure_kinds.is_empty() => break,
-            FailureKind::OutputClosed | FailureKind::Unavailable | FailureKind::Interrupted => return Err(failure),
+            FailureKind::OutputClosed | FailureKind::Unavailable | FailureKind::Interrupted => {
+                return Err(failure);
+            }
             _ if arguments.len() == 1 => return Err(failure),
             kind => failure_kinds.push(kind),
         }
@@ -27,8 +30,12 @@ pub async fn for_each<T>(
     }
 
     let Some(first) = failure_kinds.first() else { return Ok(()) };
-    let kind = if failure_kinds.iter().all(|kind| kind == first) { *first } else { FailureKind::Other };
-    Err(Failure::new(kind, format_args!("{} of {} arguments failed", failure_kinds.len(), arguments.len())))
+    let kind =
+        if failure_kinds.iter().all(|kind| kind == first) { *first } else { FailureKind::Other };
+    Err(Failure::new(
+        kind,
+        format_args!("{} of {} arguments failed", failure_kinds.len(), arguments.len()),
+    ))
 }
 
 #[cfg(test)]
@@ -48,11 +55,17 @@ mod tests {
         };
 
         assert_eq!(run(&[None, None]).await, (None, 2));
-        assert_eq!(run(&[Some(FailureKind::NotFound), None]).await, (Some(FailureKind::NotFound), 2));
+        assert_eq!(
+            run(&[Some(FailureKind::NotFound), None]).await,
+            (Some(FailureKind::NotFound), 2)
+        );
         assert_eq!(
             run(&[Some(FailureKind::NotFound), Some(FailureKind::Refused)]).await,
             (Some(FailureKind::Other), 2)
         );
-        assert_eq!(run(&[Some(FailureKind::Unavailable), None]).await, (Some(FailureKind::Unavailable), 1));
+        assert_eq!(
+            run(&[Some(FailureKind::Unavailable), None]).await,
+            (Some(FailureKind::Unavailable), 1)
+        );
     }
 }

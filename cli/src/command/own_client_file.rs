@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args, Clone, Debug)]
 pub struct OwnFileArgs {
-    /// Where to write the client file [default: ~/.config/dfs/client.toml, which commands use without --cluster]
+    /// Where to write the client file [default: ~/.config/dfs/client.toml, which commands use
+    /// without --cluster]
     #[arg(long, value_name = "FILE")]
     pub client_file: Option<PathBuf>,
 }
@@ -46,5 +47,9 @@ pub fn report(path: &Path, identity: &Identity) {
         format!("use it with --cluster {}", path.display())
     };
 
-    note(format_args!("wrote the client file of {} to {}; {usage}", identity.peer().name, path.display()));
+    note(format_args!(
+        "wrote the client file of {} to {}; {usage}",
+        identity.peer().name,
+        path.display()
+    ));
 }

@@ -1,6 +1,7 @@
 //! Finds an invitation in a command's arguments, so that no error message leaks its secret.
 //!
-//! Mail programs and terminals break long lines. The shell then passes an invitation as several arguments.
+//! Mail programs and terminals break long lines. The shell then passes an invitation as several
+//! arguments.
 
 use dfs_client::{InvalidInvitation, Invitation};
 use std::ffi::OsString;
@@ -21,7 +22,9 @@ fn starts_invitation(text: &str) -> bool {
 
 /// Joins consecutive arguments that together form an invitation into one argument.
 pub fn join_pieces(mut arguments: Vec<OsString>) -> Vec<OsString> {
-    let Some(first) = arguments.iter().position(|argument| starts_invitation(&argument.to_string_lossy())) else {
+    let Some(first) =
+        arguments.iter().position(|argument| starts_invitation(&argument.to_string_lossy()))
+    else {
         return arguments;
     };
 
@@ -47,8 +50,11 @@ pub fn hide(text: &str) -> String {
 
 /// Redacts from `text` the pieces of an invitation that is in `command_line`.
 fn redact(command_line: &str, text: &str) -> String {
-    let words = command_line.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
-    let words = words.skip_while(|word| !starts_invitation(word)).filter(|word| word.len() >= SECRET_LENGTH_MIN);
+    let words = command_line
+        .split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
+    let words = words
+        .skip_while(|word| !starts_invitation(word))
+        .filter(|word| word.len() >= SECRET_LENGTH_MIN);
     let pieces: Vec<&str> = words.take(PIECES_MAX).collect();
 
     if pieces.concat().len() < LENGTH_MIN {
@@ -73,6 +79,9 @@ mod tests {
         assert_eq!(join_pieces(vec![name.into(), "b".into()]), [name, "b"]);
 
         let rest = "x".repeat(300);
-        assert_eq!(redact(&format!("join --name=dfs1-a {rest}"), &format!("'{rest}'")), "'[invitation]'");
+        assert_eq!(
+            redact(&format!("join --name=dfs1-a {rest}"), &format!("'{rest}'")),
+            "'[invitation]'"
+        );
     }
 }

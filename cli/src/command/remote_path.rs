@@ -1,4 +1,5 @@
-//! Positional arguments that are files or directories in a cluster. The option `--name` takes a name literally.
+//! Positional arguments that are files or directories in a cluster. The option `--name` takes a
+//! name literally.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::file_name;
@@ -30,7 +31,8 @@ impl NameArgs {
 
 /// Parses a path in a cluster, with an optional `CLUSTER:` prefix.
 pub fn remote_path() -> impl TypedValueParser<Value = RemotePath> {
-    OsStringValueParser::new().try_map(|text| RemotePath::parse(text.as_bytes(), |name| name.path().is_ok()))
+    OsStringValueParser::new()
+        .try_map(|text| RemotePath::parse(text.as_bytes(), |name| name.path().is_ok()))
 }
 
 impl ClusterArgs {
@@ -38,12 +40,18 @@ impl ClusterArgs {
     ///
     /// # Errors
     /// The paths are in different clusters, or no cluster has the name in their prefix.
-    pub fn of<'a>(&self, paths: impl IntoIterator<Item = &'a RemotePath>) -> Result<ClusterArgs, Failure> {
+    pub fn of<'a>(
+        &self,
+        paths: impl IntoIterator<Item = &'a RemotePath>,
+    ) -> Result<ClusterArgs, Failure> {
         let mut clusters = paths.into_iter().map(|path| path.cluster.as_ref());
         let first = clusters.next().flatten();
         if clusters.any(|cluster| cluster != first) {
-            return Err(Failure::new(FailureKind::Usage, "this command works on one cluster at a time")
-                .hint("write the same CLUSTER: before all names, or use --cluster"));
+            return Err(Failure::new(
+                FailureKind::Usage,
+                "this command works on one cluster at a time",
+            )
+            .hint("write the same CLUSTER: before all names, or use --cluster"));
         }
 
         match first {
@@ -65,6 +73,9 @@ pub mod tests {
     #[test]
     fn a_command_works_on_one_cluster() {
         assert!(ClusterArgs::default().of(&[path("a"), path("dfs:b")]).is_ok());
-        assert_eq!(ClusterArgs::default().of(&[path("a"), path("prod:b")]).unwrap_err().kind, FailureKind::Usage);
+        assert_eq!(
+            ClusterArgs::default().of(&[path("a"), path("prod:b")]).unwrap_err().kind,
+            FailureKind::Usage
+        );
     }
 }

@@ -11,7 +11,8 @@ pub const THREADS_MAX: usize = 512;
 
 /// The future of a running command.
 ///
-/// It is boxed, so that the code that runs it is compiled once per result type, not once per command.
+/// It is boxed, so that the code that runs it is compiled once per result type, not once per
+/// command.
 type Work<'w, T> = LocalBoxFuture<'w, Result<T, Failure>>;
 /// A command that has not started yet.
 type Command<'c, T> = Box<dyn FnOnce(World) -> Work<'c, T> + 'c>;
@@ -24,7 +25,10 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, 
 }
 
 /// Like [`block_on`], with at most `threads` threads for blocking jobs.
-pub fn block_on_with<T>(threads: usize, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub fn block_on_with<T>(
+    threads: usize,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     block_on_boxed(threads, Box::pin(work))
 }
 
@@ -33,7 +37,9 @@ fn block_on_boxed<T>(threads: usize, work: Work<'_, T>) -> Result<T, Failure> {
         .enable_all()
         .max_blocking_threads(threads)
         .build()
-        .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot start a runtime: {cause}")))?;
+        .map_err(|cause| {
+            Failure::new(FailureKind::Other, format_args!("cannot start a runtime: {cause}"))
+        })?;
 
     let outcome = runtime.block_on(work);
     runtime.shutdown_background();
@@ -68,7 +74,9 @@ fn run_boxed<T>(command: Command<'_, T>) -> Result<T, Failure> {
 /// Runs a command until it completes or a signal such as Ctrl-C arrives.
 ///
 /// A signal drops the command's future, whose destructors clean up.
-pub fn run_interruptible<T>(command: impl AsyncFnOnce(World) -> Result<T, Failure>) -> Result<T, Failure> {
+pub fn run_interruptible<T>(
+    command: impl AsyncFnOnce(World) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     run_boxed_interruptible(Box::new(|world| Box::pin(command(world))))
 }
 
@@ -97,7 +105,8 @@ pub fn run_with_client<T>(
 
 /// Disables transparent huge pages for this process.
 ///
-/// The allocator requests them to save CPU time, but they cost much memory in a process with many threads or large caches.
+/// The allocator requests them to save CPU time, but they cost much memory in a process with many
+/// threads or large caches.
 pub fn avoid_huge_pages() {
     // If the kernel refuses, the process just needs more memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

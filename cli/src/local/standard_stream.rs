@@ -1,7 +1,8 @@
 //! Standard input and output that fail when they are closed.
 //!
-//! The standard library hides a closed stream in two ways: before `main` it opens `/dev/null` in its place, and later it
-//! ignores `EBADF`. A download to a closed stream would succeed, and an upload from one would store an empty file.
+//! The standard library hides a closed stream in two ways: before `main` it opens `/dev/null` in
+//! its place, and later it ignores `EBADF`. A download to a closed stream would succeed, and an
+//! upload from one would store an empty file.
 
 use rustix::io::{Errno, fcntl_getfd};
 use rustix::stdio::{stdin, stdout};
@@ -14,7 +15,10 @@ static IS_OUTPUT_CLOSED: AtomicBool = AtomicBool::new(false);
 /// Registers `record_closed_streams` to run before the standard library starts.
 ///
 /// The loader calls every function in the section `.init_array` (elf(5)).
-#[allow(unsafe_code, reason = "the function makes two system calls, and needs nothing of the standard library")]
+#[allow(
+    unsafe_code,
+    reason = "the function makes two system calls, and needs nothing of the standard library"
+)]
 #[unsafe(link_section = ".init_array")]
 #[used]
 static BEFORE_MAIN: extern "C" fn() = record_closed_streams;

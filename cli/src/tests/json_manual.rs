@@ -10,13 +10,17 @@ use crate::verb::s3::key::{AccessKeyReport, NewAccessKeyReport};
 use crate::view::json::line;
 use clap::{Command, CommandFactory};
 use dfs_client::report::{
-    BucketReport, CredentialReport, DeletedListReport, DiagnosisReport, DirectoryStatReport, EntryReport, EventReport,
-    FileReport, FsckReport, GiveUpReport, GrantReport, GroupMembersReport, InvitationReport, LeaderlessReport,
-    ListReport, NodeDetailReport, NodesReport, ProcessesReport, PurgeReport, QuotaReport, ReferenceUsageReport,
-    SessionReport, SettingsReport, SpaceReport, StatReport, StatusReport, TransferReport, TransferTotalsReport,
-    UpgradeReport, UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport, WhoamiReport, WhyReport,
+    BucketReport, CredentialReport, DeletedListReport, DiagnosisReport, DirectoryStatReport,
+    EntryReport, EventReport, FileReport, FsckReport, GiveUpReport, GrantReport,
+    GroupMembersReport, InvitationReport, LeaderlessReport, ListReport, NodeDetailReport,
+    NodesReport, ProcessesReport, PurgeReport, QuotaReport, ReferenceUsageReport, SessionReport,
+    SettingsReport, SpaceReport, StatReport, StatusReport, TransferReport, TransferTotalsReport,
+    UpgradeReport, UploadListReport, UsageReport, UserReport, UserRightsReport, VerifyReport,
+    WhoamiReport, WhyReport,
 };
-use dfs_client::report::{DifferenceReport, ErasureReport, MirrorReport, MirrorVerifyReport, SnapshotRootReport};
+use dfs_client::report::{
+    DifferenceReport, ErasureReport, MirrorReport, MirrorVerifyReport, SnapshotRootReport,
+};
 use dfs_client::sample::{directory_info, file_info};
 use dfs_core::time::{FileTime, WallTime};
 use dfs_core::wire::metadata::{FileInfo, ListEntry};
@@ -99,15 +103,20 @@ fn sections() -> Vec<Section> {
             .prints::<TransferReport>("One line per file.")
             .prints::<TransferTotalsReport>("With `-r`, a last line has the totals."),
         Section::new("sync")
-            .prints::<SyncChangeReport>("One line per change. Files that are up to date have no line.")
+            .prints::<SyncChangeReport>(
+                "One line per change. Files that are up to date have no line.",
+            )
             .prints::<SyncTotalsReport>("A last line has the totals."),
-        Section::new("append").prints::<FileReport>("One line: the file as in `list`, with its new size."),
+        Section::new("append")
+            .prints::<FileReport>("One line: the file as in `list`, with its new size."),
         Section::new("list, ls").prints::<ListReport>("One object.").example(&example_listing()),
-        Section::new("list --all").prints::<UploadListReport>("The object of `list` has these fields in addition."),
+        Section::new("list --all")
+            .prints::<UploadListReport>("The object of `list` has these fields in addition."),
         Section::new("list --deleted").prints::<DeletedListReport>("One object."),
         Section::new("certs list").prints::<CredentialReport>("One line per credential."),
         Section::new("snapshot list").prints::<SnapshotRootReport>("One line per directory."),
-        Section::new("snapshot diff").prints::<DifferenceReport>("One line per difference, by name."),
+        Section::new("snapshot diff")
+            .prints::<DifferenceReport>("One line per difference, by name."),
         Section::new("erasure status").prints::<ErasureReport>("One object."),
         Section::new("mirror status").prints::<MirrorReport>("One line per directory."),
         Section::new("mirror verify").prints::<MirrorVerifyReport>("One object."),
@@ -115,23 +124,31 @@ fn sections() -> Vec<Section> {
         Section::new("stat FILE").prints::<StatReport>("One object."),
         Section::new("stat DIRECTORY").prints::<DirectoryStatReport>("One line."),
         Section::new("df").prints::<SpaceReport>("One object."),
-        Section::new("du").prints::<UsageReport>("One line per directory, each after those below it."),
-        Section::new("du --keepers").prints::<ReferenceUsageReport>("One line per name and kind of keeper."),
+        Section::new("du")
+            .prints::<UsageReport>("One line per directory, each after those below it."),
+        Section::new("du --keepers")
+            .prints::<ReferenceUsageReport>("One line per name and kind of keeper."),
         Section::new("quota").prints::<QuotaReport>("One line per quota."),
-        Section::new("verify")
-            .prints::<VerifyReport>("One object. After an error or an interruption, it has the results so far."),
+        Section::new("verify").prints::<VerifyReport>(
+            "One object. After an error or an interruption, it has the results so far.",
+        ),
         Section::new("fsck").prints::<FsckReport>("One object."),
-        Section::new("give-up").prints::<GiveUpReport>("One line per file, version or other keeper."),
+        Section::new("give-up")
+            .prints::<GiveUpReport>("One line per file, version or other keeper."),
         Section::new("status").prints::<StatusReport>("One object, if the cluster has a leader."),
         Section::new("status --actors").prints::<ProcessesReport>("One object."),
         Section::new("status and nodes without a leader")
             .prints::<LeaderlessReport>("One object. The exit code is 5.")
-            .prints::<DiagnosisReport>("If no metadata node responds, `status` prints only these fields."),
+            .prints::<DiagnosisReport>(
+                "If no metadata node responds, `status` prints only these fields.",
+            ),
         Section::new("nodes").prints::<NodesReport>("One object, if the cluster has a leader."),
-        Section::new("nodes NODE")
-            .prints::<NodeDetailReport>("One object, with the fields that the node has in `nodes` and some more."),
+        Section::new("nodes NODE").prints::<NodeDetailReport>(
+            "One object, with the fields that the node has in `nodes` and some more.",
+        ),
         Section::new("events").prints::<EventReport>(
-            "One line per event. Its field `type` says what has happened, and determines the other fields.",
+            "One line per event. Its field `type` says what has happened, and determines the \
+             other fields.",
         ),
         Section::new("locks").prints::<SessionReport>("One line per session."),
         Section::new("invite list").prints::<InvitationReport>("One line per invitation."),
@@ -147,7 +164,8 @@ fn sections() -> Vec<Section> {
         Section::new("s3 key list").prints::<AccessKeyReport>("One line per access key."),
         Section::new("s3 bucket list").prints::<BucketReport>("One line per bucket."),
         Section::new("why").prints::<WhyReport>(
-            "One object with the labels of the text output, each with its lines. For numbers, use `stat`, `nodes` and `fsck`.",
+            "One object with the labels of the text output, each with its lines. For numbers, use \
+             `stat`, `nodes` and `fsck`.",
         ),
         Section::new("chaos").prints::<ChaosReport>("One object."),
         Section::new("upgrade status").prints::<UpgradeReport>("One object."),
@@ -169,7 +187,9 @@ fn commands_with_json(parent: &Command) -> Vec<String> {
         if command.get_arguments().any(|argument| argument.get_long() == Some("json")) {
             commands.push(name.to_owned());
         }
-        commands.extend(commands_with_json(command).iter().map(|subcommand| format!("{name} {subcommand}")));
+        commands.extend(
+            commands_with_json(command).iter().map(|subcommand| format!("{name} {subcommand}")),
+        );
     }
 
     commands
@@ -180,7 +200,8 @@ fn the_page_is_up_to_date() {
     let update_command = format!("{UPDATE_VARIABLE}=1 cargo test -p dfs-cli --lib json_manual");
     let sections: String = sections().into_iter().map(|section| section.text).collect();
     let page = format!(
-        "<!-- Generated from the types and their doc comments: {update_command} -->\n\n{INTRODUCTION}{sections}"
+        "<!-- Generated from the types and their doc comments: {update_command} \
+         -->\n\n{INTRODUCTION}{sections}"
     );
 
     if env::var_os(UPDATE_VARIABLE).is_some() {
@@ -195,7 +216,10 @@ fn the_page_is_up_to_date() {
 #[test]
 fn every_field_has_a_description() {
     for Section { heading, undescribed, .. } in sections() {
-        assert!(undescribed.is_empty(), "these fields of `{heading}` need a doc comment: {undescribed:?}");
+        assert!(
+            undescribed.is_empty(),
+            "these fields of `{heading}` need a doc comment: {undescribed:?}"
+        );
     }
 }
 

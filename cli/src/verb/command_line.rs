@@ -30,15 +30,17 @@ impl CommandLine {
 ///
 /// Users of these aliases expect `-n` to mean a dry run, as in rclone and in our `sync`.
 fn without_short_name(command: Command, verb: Option<&OsString>) -> Command {
-    let is_alias =
-        |candidate: &Command| verb.is_some_and(|verb| candidate.get_all_aliases().any(|alias| alias == verb));
+    let is_alias = |candidate: &Command| {
+        verb.is_some_and(|verb| candidate.get_all_aliases().any(|alias| alias == verb))
+    };
     let is_name = |argument: &Arg| argument.get_id() == "name";
 
     command.mut_subcommands(|candidate| {
         if !is_alias(&candidate) {
             return candidate;
         }
-        candidate.mut_args(|argument| if is_name(&argument) { argument.short(None) } else { argument })
+        candidate
+            .mut_args(|argument| if is_name(&argument) { argument.short(None) } else { argument })
     })
 }
 
@@ -46,13 +48,17 @@ fn without_short_name(command: Command, verb: Option<&OsString>) -> Command {
 fn without_bad_tips(mut error: clap::Error) -> clap::Error {
     let (input_key, suggestion_key) = match error.kind() {
         ErrorKind::UnknownArgument => (ContextKind::InvalidArg, ContextKind::SuggestedArg),
-        ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, ContextKind::SuggestedSubcommand),
+        ErrorKind::InvalidSubcommand => {
+            (ContextKind::InvalidSubcommand, ContextKind::SuggestedSubcommand)
+        }
         _ => return error,
     };
     let input = error.get(input_key).map(ToString::to_string).unwrap_or_default();
 
-    // Keep only completions and corrections of a single typo. Clap would suggest `--exclude` for `--include`.
-    let is_close = |word: &String| word.starts_with(&input) || strsim::damerau_levenshtein(&input, word) < 2;
+    // Keep only completions and corrections of a single typo. Clap would suggest `--exclude` for
+    // `--include`.
+    let is_close =
+        |word: &String| word.starts_with(&input) || strsim::damerau_levenshtein(&input, word) < 2;
     let suggestions: Vec<String> = match error.remove(suggestion_key) {
         Some(ContextValue::String(word)) => [word].into_iter().filter(is_close).collect(),
         Some(ContextValue::Strings(words)) => words.into_iter().filter(is_close).collect(),
@@ -130,9 +136,11 @@ mod tests {
             "dfs-cli cluster restart storage-2",
             "dfs-cli cluster down --purge",
             "dfs-cli node metadata --config node.toml",
-            "dfs-cli node metadata --config node.toml --init --members 1=10.0.0.1:7001,2=10.0.0.2:7001",
+            "dfs-cli node metadata --config node.toml --init --members \
+             1=10.0.0.1:7001,2=10.0.0.2:7001",
             "dfs-cli node metadata --init --members 1=10.0.0.1:7001 --set replication=1",
-            "dfs-cli node storage --node 1 --listen 10.0.0.4:7002 --metadata 10.0.0.1:7001,10.0.0.2:7001",
+            "dfs-cli node storage --node 1 --listen 10.0.0.4:7002 --metadata \
+             10.0.0.1:7001,10.0.0.2:7001",
             "dfs-cli node gateway --config gateway.toml",
             "dfs-cli cluster up -g 2",
             "dfs-cli cluster kill gateway-2",
@@ -214,19 +222,35 @@ mod tests {
     #[test]
     fn only_typing_errors_get_a_tip() {
         let has_tip = |line: &str| {
-            let error = CommandLine::from_arguments(line.split(' ').map(OsString::from).collect()).unwrap_err();
+            let error = CommandLine::from_arguments(line.split(' ').map(OsString::from).collect())
+                .unwrap_err();
             error.to_string().contains("tip:")
         };
 
-        assert_eq!(["dfs-cli stauts", "dfs-cli sync a b --exlude c", "dfs-cli sync a b --dry"].map(has_tip), [true; 3]);
-        assert_eq!(["dfs-cli rb", "dfs-cli sync a b --include c", "dfs-cli mv a b --dry-run"].map(has_tip), [false; 3]);
+        assert_eq!(
+            ["dfs-cli stauts", "dfs-cli sync a b --exlude c", "dfs-cli sync a b --dry"]
+                .map(has_tip),
+            [true; 3]
+        );
+        assert_eq!(
+            ["dfs-cli rb", "dfs-cli sync a b --include c", "dfs-cli mv a b --dry-run"].map(has_tip),
+            [false; 3]
+        );
     }
 
     #[test]
     fn what_looks_like_a_dry_run_deletes_nothing() {
-        let is_understood = |line: &str| CommandLine::from_arguments(line.split(' ').map(Into::into).collect()).is_ok();
-        assert_eq!(["dfs-cli rm -n a", "dfs-cli rm -rn a", "dfs-cli put -n a b"].map(is_understood), [false; 3]);
-        assert_eq!(["dfs-cli rm --name a", "dfs-cli delete -n a", "dfs-cli mv a b"].map(is_understood), [true; 3]);
+        let is_understood = |line: &str| {
+            CommandLine::from_arguments(line.split(' ').map(Into::into).collect()).is_ok()
+        };
+        assert_eq!(
+            ["dfs-cli rm -n a", "dfs-cli rm -rn a", "dfs-cli put -n a b"].map(is_understood),
+            [false; 3]
+        );
+        assert_eq!(
+            ["dfs-cli rm --name a", "dfs-cli delete -n a", "dfs-cli mv a b"].map(is_understood),
+            [true; 3]
+        );
     }
 
     #[test]
@@ -273,9 +297,15 @@ mod tests {
             ("dfs-cli undelete a --since 2h", "--recursive"),
             ("dfs-cli list --limit x", "invalid digit"),
             ("dfs-cli cluster kill storage-x", "metadata-1 or storage-2"),
-            ("dfs-cli certs issue --role king --name 1", "metadata, storage, gateway, client or admin"),
+            (
+                "dfs-cli certs issue --role king --name 1",
+                "metadata, storage, gateway, client or admin",
+            ),
             ("dfs-cli s3 bucket create My_Photos", "lower-case letters"),
-            ("dfs-cli s3 key import KEY a-secret-in-an-argument --user alice", "unexpected argument"),
+            (
+                "dfs-cli s3 key import KEY a-secret-in-an-argument --user alice",
+                "unexpected argument",
+            ),
             ("dfs-cli s3 presign photos", "BUCKET/KEY"),
             ("dfs-cli s3 presign photos/a --expires 8d", "from 1s to 7d"),
             ("dfs-cli users set alice", "--buckets"),

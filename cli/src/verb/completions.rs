@@ -1,6 +1,7 @@
 //! `completions`: generates the script with which a shell completes commands, options and names.
 //!
-//! On each Tab, the script runs this program with the variable `COMPLETE` and the words that were typed.
+//! On each Tab, the script runs this program with the variable `COMPLETE` and the words that were
+//! typed.
 
 mod candidate;
 
@@ -52,8 +53,11 @@ pub fn answer_shell() -> Result<bool, Failure> {
         return Ok(false);
     }
 
-    let completion = CompleteEnv::with_factory(|| candidate::with_completers(CommandLine::command())).var(VARIABLE);
-    let outcome = completion.try_complete(std::env::args_os(), std::env::current_dir().ok().as_deref());
+    let completion =
+        CompleteEnv::with_factory(|| candidate::with_completers(CommandLine::command()))
+            .var(VARIABLE);
+    let outcome =
+        completion.try_complete(std::env::args_os(), std::env::current_dir().ok().as_deref());
     outcome.map_err(|_| Failure::new(FailureKind::Usage, ""))
 }
 
@@ -86,7 +90,10 @@ mod tests {
         for verb in CommandLine::command().get_subcommands().filter(|verb| !verb.is_hide_set()) {
             let words = vec![PROGRAM.into(), verb.get_name().into()];
             let candidates = clap_complete::engine::complete(&mut command, words, 1, None).unwrap();
-            assert!(candidates.iter().any(|candidate| candidate.get_value() == verb.get_name()), "{verb}");
+            assert!(
+                candidates.iter().any(|candidate| candidate.get_value() == verb.get_name()),
+                "{verb}"
+            );
         }
     }
 }

@@ -29,14 +29,12 @@ enum CsiVerb {
     /// Add the users of the driver, and print its Secrets and a StorageClass
     Setup(setup::SetupArgs),
     /// Create, expand, copy and delete volumes
-    #[command(
-        after_help = "Example:\n  dfs-cli csi controller --socket /csi/csi.sock --secret /secret/client.toml --state-dir /state"
-    )]
+    #[command(after_help = "Example:\n  dfs-cli csi controller --socket /csi/csi.sock --secret \
+                            /secret/client.toml --state-dir /state")]
     Controller(KeyedPartArgs),
     /// Run the mounts of this node
-    #[command(
-        after_help = "Example:\n  dfs-cli csi mounter --socket /csi/mounter.sock --secret /secret/client.toml --state-dir /state --volumes-dir /csi/volumes"
-    )]
+    #[command(after_help = "Example:\n  dfs-cli csi mounter --socket /csi/mounter.sock --secret \
+                            /secret/client.toml --state-dir /state --volumes-dir /csi/volumes")]
     Mounter {
         #[command(flatten)]
         part: KeyedPartArgs,
@@ -45,9 +43,8 @@ enum CsiVerb {
         volumes_dir: PathBuf,
     },
     /// Serve the kubelet of this node
-    #[command(
-        after_help = "Example:\n  dfs-cli csi node --socket /csi/csi.sock --mounter /csi/mounter.sock --name oak"
-    )]
+    #[command(after_help = "Example:\n  dfs-cli csi node --socket /csi/csi.sock --mounter \
+                            /csi/mounter.sock --name oak")]
     Node {
         /// Unix socket on which to serve
         #[arg(long, value_name = "PATH")]
@@ -91,12 +88,13 @@ impl CsiArgs {
                 until_signal(interrupt, NodePlugin::serve(world, &socket, name, mounter)).await
             }),
             CsiVerb::Mounter { part, volumes_dir } => run_component(async |world, interrupt| {
-                let program =
-                    std::env::current_exe().map_err(|cause| Failure::local_file("find", "dfs-cli".as_ref(), &cause))?;
+                let program = std::env::current_exe()
+                    .map_err(|cause| Failure::local_file("find", "dfs-cli".as_ref(), &cause))?;
                 let mounter = Mounter::new(part.secret(world)?, program, volumes_dir)?;
                 until_signal(interrupt, mounter.serve(&part.socket)).await?;
 
-                // After the first signal, wait until the mounts have stored their data. A second signal ends the wait.
+                // After the first signal, wait until the mounts have stored their data. A second
+                // signal ends the wait.
                 until_signal(interrupt, async {
                     mounter.wait_until_stored().await;
                     Ok(())
@@ -108,10 +106,13 @@ impl CsiArgs {
 }
 
 /// Sets up logging and signal handling, and runs one component of the driver.
-fn run_component(part: impl AsyncFnOnce(&World, &mut Interrupt) -> Result<(), Failure>) -> Result<(), Failure> {
+fn run_component(
+    part: impl AsyncFnOnce(&World, &mut Interrupt) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     runtime::avoid_huge_pages();
 
-    let filter = "dfs_csi=info,dfs_supervision=info,dfs_transport::renewal=info,dfs_transport::world=warn";
+    let filter =
+        "dfs_csi=info,dfs_supervision=info,dfs_transport::renewal=info,dfs_transport::world=warn";
     let log = tracing_subscriber::fmt().with_env_filter(filter);
     let _ = log.with_ansi(false).with_writer(std::io::stderr).try_init();
 

@@ -7,18 +7,53 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Transfer files", &["upload", "download", "sync", "copy", "cat", "append", "mount", "umount"]),
     (
         "Manage files",
-        &["ls", "list", "stat", "move", "mkdir", "rmdir", "delete", "undelete", "snapshot", "purge", "replication"],
+        &[
+            "ls",
+            "list",
+            "stat",
+            "move",
+            "mkdir",
+            "rmdir",
+            "delete",
+            "undelete",
+            "snapshot",
+            "purge",
+            "replication",
+        ],
     ),
     ("Manage space", &["du", "quota", "erasure", "abort"]),
     ("Users, rights and S3", &["whoami", "users", "groups", "grant", "revoke", "grants", "s3"]),
     ("Watch the cluster", &["status", "dashboard", "df", "top", "nodes", "events", "why", "locks"]),
     (
         "Maintain the cluster",
-        &["verify", "fsck", "give-up", "maintenance", "drain", "rebalance", "settings", "meta", "mirror", "upgrade"],
+        &[
+            "verify",
+            "fsck",
+            "give-up",
+            "maintenance",
+            "drain",
+            "rebalance",
+            "settings",
+            "meta",
+            "mirror",
+            "upgrade",
+        ],
     ),
     (
         "Set up a cluster",
-        &["init", "invite", "join", "serve", "disks", "set-address", "leave", "doctor", "certs", "node", "csi"],
+        &[
+            "init",
+            "invite",
+            "join",
+            "serve",
+            "disks",
+            "set-address",
+            "leave",
+            "doctor",
+            "certs",
+            "node",
+            "csi",
+        ],
     ),
     ("Try and test", &["demo", "cluster", "bench", "chaos", "sim"]),
     ("Shell and manual", &["completions", "man"]),
@@ -28,7 +63,8 @@ const GROUPS: [(&str, &[&str]); 9] = [
 pub fn grouped(program: Command) -> Command {
     let header = *program.get_styles().get_header();
     let literal = *program.get_styles().get_literal();
-    let width = program.get_subcommands().map(|verb| name_and_aliases(verb).len()).max().unwrap_or(0);
+    let width =
+        program.get_subcommands().map(|verb| name_and_aliases(verb).len()).max().unwrap_or(0);
 
     let groups = GROUPS.map(|(title, verbs)| {
         let lines = verbs.iter().filter_map(|name| program.find_subcommand(name)).map(|verb| {
@@ -39,9 +75,9 @@ pub fn grouped(program: Command) -> Command {
     });
 
     let options = format!("{header}Options:{header:#}\n{{options}}");
-    program
-        .before_help(groups.join("\n\n"))
-        .help_template(format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{{before-help}}{options}{{after-help}}"))
+    program.before_help(groups.join("\n\n")).help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{{before-help}}{options}{{after-help}}"
+    ))
 }
 
 /// Formats a command's name and its visible aliases, such as `upload, put`.
@@ -65,7 +101,9 @@ mod tests {
             let groups = GROUPS.iter().filter(|(_, verbs)| verbs.contains(&name)).count();
             assert_eq!(groups, 1, "{name} must be in one of the GROUPS");
 
-            let line = help.lines().find(|line| line.split([' ', ',']).nth(2) == Some(name) && line.starts_with("  "));
+            let line = help
+                .lines()
+                .find(|line| line.split([' ', ',']).nth(2) == Some(name) && line.starts_with("  "));
             assert!(line.is_some_and(|line| line.len() <= 80), "{name}: {line:?}");
         }
     }

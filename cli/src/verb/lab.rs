@@ -1,4 +1,5 @@
-//! Commands for trying out and testing the system: local clusters, the demo, fault injection, benchmarks and the simulator.
+//! Commands for trying out and testing the system: local clusters, the demo, fault injection,
+//! benchmarks and the simulator.
 
 pub mod bench;
 pub mod chaos;

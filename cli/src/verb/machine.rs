@@ -26,23 +26,38 @@ fn report(directory: &MachineDirectory, file: &MachineFile) -> Result<(), Failur
         let Some(data) = directory.data_of(node) else {
             // A gateway has no data directory, so print only its listening address.
             let settings = file.settings_of(node);
-            note(format_args!("  {:<11} {}", node.name, settings["listen"].as_str().unwrap_or_default()));
+            note(format_args!(
+                "  {:<11} {}",
+                node.name,
+                settings["listen"].as_str().unwrap_or_default()
+            ));
             continue;
         };
 
         note(format_args!("  {:<11} {}  {}", node.name, file.address_of(node), data.display()));
-        if is_packaged && let Some(protected) = PROTECTED.iter().find(|protected| data.starts_with(protected)) {
-            note(format_args!("warning: under systemd, the service cannot write below {protected}; use /mnt or /srv"));
+        if is_packaged
+            && let Some(protected) = PROTECTED.iter().find(|protected| data.starts_with(protected))
+        {
+            note(format_args!(
+                "warning: under systemd, the service cannot write below {protected}; use /mnt or \
+                 /srv"
+            ));
         }
     }
 
-    note(format_args!("open these ports to all nodes and clients: {}", network::ports_to_open(file)));
+    note(format_args!(
+        "open these ports to all nodes and clients: {}",
+        network::ports_to_open(file)
+    ));
     if directory.service_lock().is_held()? {
         note("the service is running, and starts new nodes by itself");
     } else if is_packaged {
         note("now start the service: systemctl enable --now dfs");
     } else {
-        note(format_args!("now start the service: dfs-cli serve --dir {}", directory.root().display()));
+        note(format_args!(
+            "now start the service: dfs-cli serve --dir {}",
+            directory.root().display()
+        ));
     }
     Ok(())
 }
@@ -56,6 +71,7 @@ fn explain_interruption(failure: Failure, nodes: &str) -> Failure {
     }
 
     failure.hint(format_args!(
-        "a drain that has begun goes on, and no disk can be wiped yet; run this again to finish, or go back with `dfs-cli drain {nodes} --cancel`"
+        "a drain that has begun goes on, and no disk can be wiped yet; run this again to finish, \
+         or go back with `dfs-cli drain {nodes} --cancel`"
     ))
 }

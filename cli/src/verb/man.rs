@@ -66,10 +66,12 @@ fn add_pages(command: &Command, pages: &mut Vec<ManualPage>) -> io::Result<()> {
 }
 
 fn write(directory: &Path, pages: &[ManualPage]) -> Result<(), Failure> {
-    fs::create_dir_all(directory).map_err(|cause| Failure::local_file("create directory", directory, &cause))?;
+    fs::create_dir_all(directory)
+        .map_err(|cause| Failure::local_file("create directory", directory, &cause))?;
     for page in pages {
         let path = directory.join(&page.file);
-        fs::write(&path, &page.text).map_err(|cause| Failure::local_file("write", &path, &cause))?;
+        fs::write(&path, &page.text)
+            .map_err(|cause| Failure::local_file("write", &path, &cause))?;
     }
     Ok(())
 }
@@ -85,7 +87,9 @@ mod tests {
         let place = directory.path().join("share/man1");
         write(&place, &pages().unwrap()).unwrap();
 
-        let read = |name: &str| fs::read_to_string(place.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
+        let read = |name: &str| {
+            fs::read_to_string(place.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+        };
         assert!(read("dfs-cli.1").contains("Exit codes"));
 
         fn check(command: &Command, name: &str, read: &dyn Fn(&str) -> String) {

@@ -14,7 +14,8 @@ Examples:
   dfs-cli s3 bucket adopt photos --owner alice
   dfs-cli s3 presign photos/cat.jpg
 
-A bucket is a top-level directory, and an object is a file. `dfs-cli node gateway` serves them. See docs/S3.md.";
+A bucket is a top-level directory, and an object is a file. `dfs-cli node gateway` serves them. \
+                        See docs/S3.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

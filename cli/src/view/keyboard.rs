@@ -1,7 +1,9 @@
 //! Reads single keys from the terminal, for commands with a live screen.
 
 use dfs_transport::world::World;
-use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
+use rustix::termios::{
+    LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
+};
 use std::io::{self, Read};
 
 /// A guard that turns off the terminal's line buffering and echo until it is dropped.

@@ -31,16 +31,23 @@ pub async fn explain(
 /// Formats the figures of `dfs-cli status` for a cluster without a leader.
 pub fn screen(leaderless: &Leaderless) -> String {
     let leadership = &leaderless.leadership;
-    let last_leader = leadership.leader.map(|leader| format!(" (last known: {})", NodeName::metadata(leader.node)));
+    let last_leader = leadership
+        .leader
+        .map(|leader| format!(" (last known: {})", NodeName::metadata(leader.node)));
 
-    let mut metadata = format!("{} of {} responding", leaderless.descriptions().len(), leaderless.members.len());
+    let mut metadata =
+        format!("{} of {} responding", leaderless.descriptions().len(), leaderless.members.len());
     for member in &leaderless.members {
-        metadata += &format!("\n{} at {}: {}", member.name, member.address, words::member_state(member));
+        metadata +=
+            &format!("\n{} at {}: {}", member.name, member.address, words::member_state(member));
     }
 
     let unknown = || "unknown without a leader".to_owned();
     labelled([
-        ("cluster", leadership.cluster.map_or("unknown".to_owned(), |cluster| cluster.id.to_string())),
+        (
+            "cluster",
+            leadership.cluster.map_or("unknown".to_owned(), |cluster| cluster.id.to_string()),
+        ),
         ("leader", format!("none in term {}{}", leadership.term, last_leader.unwrap_or_default())),
         ("log index", leadership.applied.to_string()),
         ("metadata", metadata),
@@ -91,7 +98,9 @@ mod tests {
     fn what_is_known_is_shown_and_what_is_not_is_said_to_be_so() {
         let screen = super::screen(&leaderless(1));
         assert!(
-            screen.contains("leader     none in term 3\nlog index  42\nmetadata   1 of 3 responding\n"),
+            screen.contains(
+                "leader     none in term 3\nlog index  42\nmetadata   1 of 3 responding\n"
+            ),
             "{screen}"
         );
         assert!(screen.contains("metadata-1 at 127.0.0.1:7001: up for 5.0 s\n"), "{screen}");
@@ -108,7 +117,10 @@ mod tests {
     #[test]
     fn the_advice_is_to_start_nodes_only_where_too_few_respond() {
         let hint = leaderless(1).hint();
-        assert_eq!(hint, "1 of 3 metadata nodes respond, and a majority is needed: start the others");
+        assert_eq!(
+            hint,
+            "1 of 3 metadata nodes respond, and a majority is needed: start the others"
+        );
         assert!(leaderless(2).hint().ends_with("try again"));
     }
 
@@ -119,7 +131,10 @@ mod tests {
             member.description.as_mut().unwrap().votes = Some(false);
         }
         assert!(wiped.hint().starts_with("2 of 3 metadata nodes have lost their metadata"));
-        assert!(super::screen(&wiped).contains("metadata-3 at 127.0.0.1:7001: up for 5.0 s, has no vote\n"));
+        assert!(
+            super::screen(&wiped)
+                .contains("metadata-3 at 127.0.0.1:7001: up for 5.0 s, has no vote\n")
+        );
 
         // A node without a log knows no members.
         let mut unknown = Leaderless { members: Vec::new(), ..leaderless(3) };

@@ -16,7 +16,13 @@ pub fn actors_table(nodes: &[NodeReport]) -> String {
             Ok(description) => {
                 for actor in &description.actors {
                     let failure = words::last_failure(actor).unwrap_or_else(|| "-".to_owned());
-                    table.row([&node.name, &actor.name, &words::actor_state(actor), &actor.restarts, &failure]);
+                    table.row([
+                        &node.name,
+                        &actor.name,
+                        &words::actor_state(actor),
+                        &actor.restarts,
+                        &failure,
+                    ]);
                 }
             }
             Err(cause) => table.row([&node.name, &"?", &"?", &"?", cause]),
@@ -41,10 +47,21 @@ pub mod tests {
         let nodes = [report("metadata-1"), no_report("storage-1")];
         let shown = actors_table(&nodes);
         let lines: Vec<&str> = shown.lines().collect();
-        assert!(lines[1].ends_with("RaftActor  running         2  1 min 1 s ago: disk full"), "{shown}");
-        assert!(lines[2].starts_with("storage-1   ?") && lines[2].ends_with("no response"), "{shown}");
+        assert!(
+            lines[1].ends_with("RaftActor  running         2  1 min 1 s ago: disk full"),
+            "{shown}"
+        );
+        assert!(
+            lines[2].starts_with("storage-1   ?") && lines[2].ends_with("no response"),
+            "{shown}"
+        );
 
         let silent = value(&nodes[1].process());
-        assert!(silent["responding"] == false && silent["ready"].is_null() && silent["actors"].is_null(), "{silent}");
+        assert!(
+            silent["responding"] == false
+                && silent["ready"].is_null()
+                && silent["actors"].is_null(),
+            "{silent}"
+        );
     }
 }

@@ -87,7 +87,10 @@ pub fn failure_text(failure: &Failure) -> String {
         return String::new();
     }
 
-    let hint = failure.hint.as_ref().map(|hint| format!(" {} {hint}\n", Stream::Error.paint(Tone::Heading, "hint:")));
+    let hint = failure
+        .hint
+        .as_ref()
+        .map(|hint| format!(" {} {hint}\n", Stream::Error.paint(Tone::Heading, "hint:")));
     format!("{} {failure}\n{}", Stream::Error.paint(Tone::Bad, "error:"), hint.unwrap_or_default())
 }
 
@@ -119,7 +122,11 @@ mod tests {
     fn a_closed_pipe_does_not_change_the_outcome_of_the_work() {
         let closed = || {
             let mut lines = JsonLines::default();
-            let mut output = FailingWriter { writes_left: 1, error: io::ErrorKind::BrokenPipe, bytes: Vec::new() };
+            let mut output = FailingWriter {
+                writes_left: 1,
+                error: io::ErrorKind::BrokenPipe,
+                bytes: Vec::new(),
+            };
             for _ in 0..3 {
                 lines.write(&mut output, &7);
             }
@@ -132,7 +139,14 @@ mod tests {
         assert_eq!(closed().conclude(Err(failed.clone())), Err(failed));
 
         let mut lines = JsonLines::default();
-        lines.write(&mut FailingWriter { writes_left: 0, error: io::ErrorKind::StorageFull, bytes: Vec::new() }, &7);
+        lines.write(
+            &mut FailingWriter {
+                writes_left: 0,
+                error: io::ErrorKind::StorageFull,
+                bytes: Vec::new(),
+            },
+            &7,
+        );
         assert_eq!(lines.conclude(Ok(())).unwrap_err().kind, FailureKind::LocalFile);
     }
 }

@@ -73,14 +73,17 @@ impl ProgressDisplay {
             DisplayStyle::Quiet
         } else if std::io::stderr().is_terminal() {
             let style = ProgressStyle::with_template("{msg}").expect("the template is valid");
-            DisplayStyle::Bar(ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr()).with_style(style))
+            DisplayStyle::Bar(
+                ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr()).with_style(style),
+            )
         } else {
             DisplayStyle::Lines
         };
 
         // Draw a bar at once, but delay the first line, so that short transfers print none.
         let now = Instant::now();
-        let next_line = if matches!(style, DisplayStyle::Bar(_)) { now } else { now + LINE_INTERVAL };
+        let next_line =
+            if matches!(style, DisplayStyle::Bar(_)) { now } else { now + LINE_INTERVAL };
 
         let state = Mutex::new(TransferState {
             total: None,
@@ -108,7 +111,11 @@ impl ProgressDisplay {
 
         let state = self.state.lock();
         let bytes = state.bytes - state.resumed_bytes();
-        note(format_args!("{past_verb} {}: {}", self.name, speed_summary(bytes, self.started.elapsed())));
+        note(format_args!(
+            "{past_verb} {}: {}",
+            self.name,
+            speed_summary(bytes, self.started.elapsed())
+        ));
 
         if state.differing_chunks > 0 {
             let chunks = count(state.differing_chunks, "chunk", "chunks");
@@ -180,7 +187,10 @@ impl Progress for ProgressDisplay {
     fn resumed(&self, stored_chunks: &AlreadyStored) {
         self.state.lock().already_stored = Some(*stored_chunks);
         let AlreadyStored { chunks, chunks_total, .. } = stored_chunks;
-        self.remark(format_args!("resuming {}: {chunks} of {chunks_total} chunks are already uploaded", self.name));
+        self.remark(format_args!(
+            "resuming {}: {chunks} of {chunks_total} chunks are already uploaded",
+            self.name
+        ));
     }
 
     fn restarted(&self, difference: UploadDifference) {
@@ -195,11 +205,17 @@ impl Progress for ProgressDisplay {
 
     fn waits_for_repair(&self, chunks: u64) {
         let chunks = count(chunks, "chunk", "chunks");
-        self.remark(format_args!("{chunks} of {} lost copies during the upload; waiting for repair", self.name));
+        self.remark(format_args!(
+            "{chunks} of {} lost copies during the upload; waiting for repair",
+            self.name
+        ));
     }
 
     fn restarted_for_other_bytes(&self) {
-        self.remark(format_args!("cannot resume {}: the contents of the file have changed; starting over", self.name));
+        self.remark(format_args!(
+            "cannot resume {}: the contents of the file have changed; starting over",
+            self.name
+        ));
     }
 
     fn differed(&self, _: ChunkIndex, length: u32) {
@@ -212,8 +228,13 @@ impl Progress for ProgressDisplay {
 impl TransferState {
     /// Returns the figures to display. The rate counts only bytes that were really transferred.
     fn position(&self, elapsed: Duration) -> Position {
-        let bytes = Share { done: self.bytes.saturating_add(self.skipped_bytes), total: self.total };
-        Position { bytes, files: self.files, bytes_per_second: per_second(self.bytes - self.resumed_bytes(), elapsed) }
+        let bytes =
+            Share { done: self.bytes.saturating_add(self.skipped_bytes), total: self.total };
+        Position {
+            bytes,
+            files: self.files,
+            bytes_per_second: per_second(self.bytes - self.resumed_bytes(), elapsed),
+        }
     }
 
     /// Sets the expected numbers of bytes and files.
@@ -224,7 +245,9 @@ impl TransferState {
 
     /// Returns how many bytes of an interrupted upload were not sent again.
     fn resumed_bytes(&self) -> u64 {
-        let reusable_bytes = self.already_stored.map_or(0, |chunks| chunks.bytes.saturating_sub(self.differing_bytes));
+        let reusable_bytes = self
+            .already_stored
+            .map_or(0, |chunks| chunks.bytes.saturating_sub(self.differing_bytes));
 
         // Cap the count at the progress: a failed upload may not have compared all stored chunks.
         reusable_bytes.min(self.bytes)
@@ -242,11 +265,12 @@ impl SharedProgress {
             Event::Planned(size) => self.0.state.lock().set_totals(size),
             Event::ReplacedDirectory(name, files) => {
                 let files = count(files, "file", "files");
-                self.warn(format_args!("deleted the directory {name} with {files}, because it is a file now"));
+                self.warn(format_args!(
+                    "deleted the directory {name} with {files}, because it is a file now"
+                ));
             }
-            Event::TooManyHardLinks(limit) => {
-                self.warn(format_args!("more than {limit} files have hard links; some became copies"))
-            }
+            Event::TooManyHardLinks(limit) => self
+                .warn(format_args!("more than {limit} files have hard links; some became copies")),
             Event::Done(_) | Event::Unchanged(_) | Event::Spared(_) => {}
         }
     }
@@ -260,7 +284,11 @@ impl SharedProgress {
     /// Runs `work`, and runs `count` concurrently to find the totals for the display.
     ///
     /// `work` does not wait for `count`. A quiet display never starts `count`.
-    pub async fn counting<T>(&self, count: impl Future<Output = Option<TreeSize>>, work: impl Future<Output = T>) -> T {
+    pub async fn counting<T>(
+        &self,
+        count: impl Future<Output = Option<TreeSize>>,
+        work: impl Future<Output = T>,
+    ) -> T {
         let count = async {
             if !self.is_quiet()
                 && let Some(size) = count.await
@@ -305,7 +333,8 @@ impl SharedProgress {
         self.0.clear();
     }
 
-    /// Prints the result of all transfers, such as `uploaded 7 files below photos: 3 MiB in 850 ms (3.5 MiB/s)`.
+    /// Prints the result of all transfers, such as `uploaded 7 files below photos: 3 MiB in 850 ms
+    /// (3.5 MiB/s)`.
     pub fn finish(&self, past_verb: &str) {
         self.0.finish(past_verb);
     }
@@ -350,7 +379,11 @@ impl Progress for ShareOfFile<'_> {
         self.resumed_bytes.store(stored_chunks.bytes, Ordering::Relaxed);
 
         let mut state = self.shared.0.state.lock();
-        let total = state.already_stored.get_or_insert(AlreadyStored { chunks: 0, chunks_total: 0, bytes: 0 });
+        let total = state.already_stored.get_or_insert(AlreadyStored {
+            chunks: 0,
+            chunks_total: 0,
+            bytes: 0,
+        });
         total.bytes += stored_chunks.bytes;
     }
 
@@ -378,7 +411,10 @@ mod tests {
         skipped.end(2048);
         progress.0.state.lock().set_totals(TreeSize { files: 3, bytes: 4096 });
 
-        assert_eq!(progress.0.state.lock().position(Duration::ZERO).plain(), "2 of 3 files, 3 KiB of 4 KiB (75 %)");
+        assert_eq!(
+            progress.0.state.lock().position(Duration::ZERO).plain(),
+            "2 of 3 files, 3 KiB of 4 KiB (75 %)"
+        );
     }
 
     #[test]

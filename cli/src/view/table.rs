@@ -54,12 +54,23 @@ pub fn lay_out(heading: &[&'static str], rows: &[Vec<String>]) -> String {
 
 /// Formats a table whose lines are at most `line_width` wide.
 ///
-/// Nothing is cut off. Long text wraps, and columns that still do not fit move to another table, which repeats the first column.
-fn fit(names: &[&'static str], rows: &[Vec<String>], shows_heading: bool, line_width: usize) -> String {
-    let heading = names.iter().map(|name| name.trim_start_matches('>').to_owned()).collect::<Vec<_>>();
+/// Nothing is cut off. Long text wraps, and columns that still do not fit move to another table,
+/// which repeats the first column.
+fn fit(
+    names: &[&'static str],
+    rows: &[Vec<String>],
+    shows_heading: bool,
+    line_width: usize,
+) -> String {
+    let heading =
+        names.iter().map(|name| name.trim_start_matches('>').to_owned()).collect::<Vec<_>>();
     let columns = (0..names.len()).map(|index| {
         let cell_widths = rows.iter().chain([&heading]).map(|row| width(&row[index]));
-        Column { index, width: cell_widths.max().unwrap_or(0), is_number: names[index].starts_with('>') }
+        Column {
+            index,
+            width: cell_widths.max().unwrap_or(0),
+            is_number: names[index].starts_with('>'),
+        }
     });
 
     let mut tables = Vec::new();
@@ -96,13 +107,16 @@ impl Column {
 
 /// Distributes the columns over as few tables as possible. Each begins with the first column.
 fn split(columns: impl Iterator<Item = Column>, line_width: usize) -> Vec<Vec<Column>> {
-    let used_width = |table: &[Column]| table.iter().map(|column| column.width_min() + 1).sum::<usize>();
+    let used_width =
+        |table: &[Column]| table.iter().map(|column| column.width_min() + 1).sum::<usize>();
 
     let mut tables: Vec<Vec<Column>> = Vec::new();
     for column in columns {
         match tables.last_mut() {
             // A table always takes a second column, even one that does not fit.
-            Some(table) if table.len() == 1 || used_width(table) + column.width_min() <= line_width => {
+            Some(table)
+                if table.len() == 1 || used_width(table) + column.width_min() <= line_width =>
+            {
                 table.push(column)
             }
             Some(table) => {
@@ -124,7 +138,8 @@ fn narrow(columns: &mut [Column], line_width: usize) -> usize {
     let content_width: usize = columns.iter().map(|column| column.width).sum();
     let excess = (content_width + gap * gap_count).saturating_sub(line_width);
     for _ in 0..excess {
-        let text_columns = columns.iter_mut().filter(|column| !column.is_number && column.width > 2);
+        let text_columns =
+            columns.iter_mut().filter(|column| !column.is_number && column.width > 2);
         if let Some(widest) = text_columns.max_by_key(|column| column.width) {
             widest.width -= 1;
         }
@@ -136,8 +151,14 @@ fn narrow(columns: &mut [Column], line_width: usize) -> usize {
 /// Formats one row, which takes several lines if a cell wraps.
 ///
 /// `tone` maps a cell's index to its colour.
-fn format_row(row: &[String], columns: &[Column], gap: usize, tone: impl Fn(usize) -> Option<Tone>) -> String {
-    let cells: Vec<Vec<String>> = columns.iter().map(|column| wrap(&row[column.index], column.width)).collect();
+fn format_row(
+    row: &[String],
+    columns: &[Column],
+    gap: usize,
+    tone: impl Fn(usize) -> Option<Tone>,
+) -> String {
+    let cells: Vec<Vec<String>> =
+        columns.iter().map(|column| wrap(&row[column.index], column.width)).collect();
     let line_count = cells.iter().map(Vec::len).max().unwrap_or(0);
 
     let mut text = String::new();
@@ -167,7 +188,9 @@ fn tone(heading: &str, cell: &str) -> Option<Tone> {
     match (heading, cell) {
         ("NAME", _) if cell.ends_with('/') => Some(Tone::Directory),
         ("STATE" | "ROLE", "alive" | "running" | "leader" | "follower") => Some(Tone::Good),
-        ("STATE" | "ROLE", _) if cell.starts_with("dead") || cell.ends_with("no response") => Some(Tone::Bad),
+        ("STATE" | "ROLE", _) if cell.starts_with("dead") || cell.ends_with("no response") => {
+            Some(Tone::Bad)
+        }
         ("STATE", _) if cell.starts_with("suspect") || cell == "stopped" => Some(Tone::Warning),
         _ => None,
     }
@@ -177,7 +200,8 @@ fn tone(heading: &str, cell: &str) -> Option<Tone> {
 pub fn labelled(values: impl IntoIterator<Item = (&'static str, String)>) -> String {
     let value_width = Stream::Output.columns().saturating_sub(LABEL_COLUMNS + 1);
     let entry = |(label, value): (&str, String)| {
-        let lines: Vec<String> = value.split('\n').flat_map(|line| wrap(line, value_width)).collect();
+        let lines: Vec<String> =
+            value.split('\n').flat_map(|line| wrap(line, value_width)).collect();
         let label = Stream::Output.paint(Tone::Heading, format_args!("{label:<LABEL_COLUMNS$}"));
         format!("{label} {}\n", lines.join(&format!("\n{:LABEL_COLUMNS$} ", "")))
     };
@@ -236,6 +260,9 @@ mod tests {
 
     #[test]
     fn further_lines_of_a_value_are_indented() {
-        assert_eq!(labelled([("storage", "one\ntwo".to_owned())]), "storage    one\n           two\n");
+        assert_eq!(
+            labelled([("storage", "one\ntwo".to_owned())]),
+            "storage    one\n           two\n"
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! Detects the terminal's size and colour support, and fits text to its width.
 //!
-//! Output to files and pipes is never wrapped, shortened or coloured. Widths are in terminal columns: a wide character such as `写` takes two.
+//! Output to files and pipes is never wrapped, shortened or coloured. Widths are in terminal
+//! columns: a wide character such as `写` takes two.
 
 use console::{Style, strip_ansi_codes};
 use std::fmt::Display;
@@ -46,7 +47,8 @@ pub enum Tone {
 impl Stream {
     /// Returns the terminal's current size, or `None` if there is no terminal or no size.
     pub fn size(self) -> Option<TerminalSize> {
-        let stream = if self == Stream::Output { rustix::stdio::stdout() } else { rustix::stdio::stderr() };
+        let stream =
+            if self == Stream::Output { rustix::stdio::stdout() } else { rustix::stdio::stderr() };
         let size = rustix::termios::tcgetwinsize(stream).ok().filter(|size| size.ws_col > 0)?;
         if !ADAPTS_OUTPUT.load(Ordering::Relaxed) {
             return None;
@@ -64,8 +66,15 @@ impl Stream {
     ///
     /// `NO_COLOR` turns this off (<https://no-color.org>).
     pub fn paint(self, tone: Tone, text: impl Display) -> String {
-        let has_colours = if self == Stream::Output { console::colors_enabled } else { console::colors_enabled_stderr };
-        if !ADAPTS_OUTPUT.load(Ordering::Relaxed) || !has_colours() || std::env::var_os("NO_COLOR").is_some() {
+        let has_colours = if self == Stream::Output {
+            console::colors_enabled
+        } else {
+            console::colors_enabled_stderr
+        };
+        if !ADAPTS_OUTPUT.load(Ordering::Relaxed)
+            || !has_colours()
+            || std::env::var_os("NO_COLOR").is_some()
+        {
             return text.to_string();
         }
 

@@ -119,7 +119,11 @@ impl TransferTotals {
     /// Prints the totals, and fails if any file failed.
     ///
     /// `fatal_error` is the failure that stopped the transfer before it had tried all files.
-    pub fn conclude(mut self, progress: &SharedProgress, fatal_error: Option<Failure>) -> Result<(), Failure> {
+    pub fn conclude(
+        mut self,
+        progress: &SharedProgress,
+        fatal_error: Option<Failure>,
+    ) -> Result<(), Failure> {
         progress.clear();
         let had_nothing_to_do = self.is_empty() && fatal_error.is_none();
         if self.done > 0 || had_nothing_to_do {
@@ -127,11 +131,16 @@ impl TransferTotals {
         }
 
         if self.unchanged > 0 && !progress.is_quiet() {
-            note(format_args!("skipped {} without changes", count(self.unchanged, "file", "files")));
+            note(format_args!(
+                "skipped {} without changes",
+                count(self.unchanged, "file", "files")
+            ));
         }
         if self.skipped_links > 0 && !progress.is_quiet() {
             let links = count(self.skipped_links, "symbolic link", "symbolic links");
-            note(format_args!("skipped {links} to outside of the directory; --all-links restores them too"));
+            note(format_args!(
+                "skipped {links} to outside of the directory; --all-links restores them too"
+            ));
         }
         if self.skipped_devices > 0 && !progress.is_quiet() {
             let devices = count(self.skipped_devices, "device node", "device nodes");
@@ -211,7 +220,10 @@ impl Observer for TreeView<'_> {
     fn report(&self, event: Event<'_>) {
         match event {
             // The totals count only files, so ignore created directories.
-            Event::Done(PathResult { result: Ok(Transferred { outcome: Outcome::Created, .. }), .. }) => {}
+            Event::Done(PathResult {
+                result: Ok(Transferred { outcome: Outcome::Created, .. }),
+                ..
+            }) => {}
             Event::Done(PathResult { path, id, bytes, result }) => {
                 let full_name = NameBytes::concat(&[&self.prefix, path]);
                 let path = self.root.map(|root| root.join(OsStr::from_bytes(path.without_slash())));
@@ -258,7 +270,13 @@ mod tests {
     fn totals(kinds: &[FailureKind]) -> TransferTotals {
         let mut totals = TransferTotals::new("uploaded", false);
         let mut add = |result: Result<Transferred, Failure>| {
-            totals.add(&FileResult { name: None, path: None, id: None, bytes: Some(7), result: &result });
+            totals.add(&FileResult {
+                name: None,
+                path: None,
+                id: None,
+                bytes: Some(7),
+                result: &result,
+            });
         };
 
         add(Ok(Transferred { outcome: Outcome::Copied, resumed_bytes: 2 }));
@@ -276,11 +294,17 @@ mod tests {
         assert_eq!(verdict(&[]), Ok(()));
 
         let alike = verdict(&[FailureKind::Integrity, FailureKind::Integrity]).unwrap_err();
-        assert_eq!((alike.kind, alike.message.as_str()), (FailureKind::Integrity, "2 of 4 files were not uploaded"));
-        assert_eq!(verdict(&[FailureKind::Integrity, FailureKind::LocalFile]).unwrap_err().kind, FailureKind::Other);
+        assert_eq!(
+            (alike.kind, alike.message.as_str()),
+            (FailureKind::Integrity, "2 of 4 files were not uploaded")
+        );
+        assert_eq!(
+            verdict(&[FailureKind::Integrity, FailureKind::LocalFile]).unwrap_err().kind,
+            FailureKind::Other
+        );
 
-        let stopped =
-            totals(&[FailureKind::Integrity]).conclude(&progress, Some(Failure::new(FailureKind::Unavailable, "gone")));
+        let stopped = totals(&[FailureKind::Integrity])
+            .conclude(&progress, Some(Failure::new(FailureKind::Unavailable, "gone")));
         assert_eq!(stopped.unwrap_err().kind, FailureKind::Unavailable);
         assert!(TransferTotals::new("uploaded", false).is_empty() && !totals(&[]).is_empty());
     }
@@ -289,18 +313,30 @@ mod tests {
     fn hard_links_and_skipped_files_add_no_bytes() {
         let mut totals = totals(&[]);
         for outcome in [Outcome::Linked, Outcome::SkippedLink, Outcome::SkippedDevice] {
-            totals.add(&FileResult { name: None, path: None, id: None, bytes: Some(7), result: &Ok(outcome.into()) });
+            totals.add(&FileResult {
+                name: None,
+                path: None,
+                id: None,
+                bytes: Some(7),
+                result: &Ok(outcome.into()),
+            });
         }
 
         let json = value(&totals.report(None));
-        assert_eq!((&json["done"], &json["skipped"], &json["bytes"]), (&2.into(), &2.into(), &7.into()));
+        assert_eq!(
+            (&json["done"], &json["skipped"], &json["bytes"]),
+            (&2.into(), &2.into(), &7.into())
+        );
     }
 
     #[test]
     fn a_file_is_printed_with_its_outcome_and_its_error() {
         let name = FileName::new("a/b").unwrap();
         let printed = |result: &Result<Transferred, Failure>| {
-            value(&FileResult { name: Some(&name), path: None, id: None, bytes: None, result }.report("uploaded"))
+            value(
+                &FileResult { name: Some(&name), path: None, id: None, bytes: None, result }
+                    .report("uploaded"),
+            )
         };
 
         let uploaded = printed(&Ok(Transferred { outcome: Outcome::Copied, resumed_bytes: 1 }));

@@ -9,8 +9,8 @@ use dfs_core::limit::CHANGED_MEMBERS_MAX;
 use dfs_core::name::FileName;
 use dfs_core::wire::metadata::Quota;
 use dfs_core::wire::metadata::{
-    AddUser, CallerInfo, ChangeGrant, ChangedGrant, FileTarget, Grant, Home, ListGrants, ListUsers, Principal,
-    RemoveUser, Rights, SetMembership, ShowGrants, ShowUser, UserInfo, WhoAmI,
+    AddUser, CallerInfo, ChangeGrant, ChangedGrant, FileTarget, Grant, Home, ListGrants, ListUsers,
+    Principal, RemoveUser, Rights, SetMembership, ShowGrants, ShowUser, UserInfo, WhoAmI,
 };
 use dfs_core::wire::metadata::{ChangeUser, SetUpUser, UserSettings};
 use dfs_core::wire::metadata::{HOMES, ListEntry};
@@ -43,11 +43,17 @@ impl Users<'_> {
 
     /// Like [`Users::add`], but also stores the user's settings.
     ///
-    /// A cluster at format level 1 has no user settings, so there the quota applies to the home directory.
+    /// A cluster at format level 1 has no user settings, so there the quota applies to the home
+    /// directory.
     ///
     /// # Errors
     /// Also fails if the cluster has format level 1 and `settings` has more than the home's quota.
-    pub async fn set_up(self, name: &str, home: Option<FileName>, settings: UserSettings) -> Result<(), ClientError> {
+    pub async fn set_up(
+        self,
+        name: &str,
+        home: Option<FileName>,
+        settings: UserSettings,
+    ) -> Result<(), ClientError> {
         let path = home.clone().map(Into::into);
         let subject = path.as_ref().map_or(Subject::Cluster, Subject::NewName);
         let home_with = |quota| home.clone().map(|directory| Home { directory, quota });
@@ -104,7 +110,8 @@ impl Users<'_> {
 
     /// Adds users to a group, or removes them if `is_member` is false.
     ///
-    /// Returns the users whose membership changed. Each request changes up to [`CHANGED_MEMBERS_MAX`] users.
+    /// Returns the users whose membership changed. Each request changes up to
+    /// [`CHANGED_MEMBERS_MAX`] users.
     ///
     /// # Errors
     /// A user was never added, or would be in too many groups.
@@ -116,7 +123,8 @@ impl Users<'_> {
     ) -> Result<Vec<String>, ClientError> {
         let mut changed_users = Vec::new();
         for users in users.chunks(CHANGED_MEMBERS_MAX) {
-            let request = SetMembership { group: group.to_owned(), users: users.to_vec(), is_member };
+            let request =
+                SetMembership { group: group.to_owned(), users: users.to_vec(), is_member };
             changed_users.extend(self.0.ask_once(&request, Subject::Cluster).await?);
         }
 
@@ -135,7 +143,13 @@ impl Grants<'_> {
         principal: Principal,
         rights: Rights,
     ) -> Result<ChangedGrant, ClientError> {
-        self.change(ChangeGrant { directory: directory.into(), principal, added: rights, removed: Rights::NONE }).await
+        self.change(ChangeGrant {
+            directory: directory.into(),
+            principal,
+            added: rights,
+            removed: Rights::NONE,
+        })
+        .await
     }
 
     /// Revokes rights of a user or group on one directory, without touching other grants.
@@ -148,7 +162,13 @@ impl Grants<'_> {
         principal: Principal,
         rights: Rights,
     ) -> Result<ChangedGrant, ClientError> {
-        self.change(ChangeGrant { directory: directory.into(), principal, added: Rights::NONE, removed: rights }).await
+        self.change(ChangeGrant {
+            directory: directory.into(),
+            principal,
+            added: Rights::NONE,
+            removed: rights,
+        })
+        .await
     }
 
     async fn change(self, request: ChangeGrant) -> Result<ChangedGrant, ClientError> {
@@ -159,7 +179,10 @@ impl Grants<'_> {
     pub async fn revoke_all(self, principal: &Principal) -> Result<usize, ClientError> {
         let grants = self.of(principal).await?;
         for grant in &grants {
-            match self.revoke(FileTarget::Inode(grant.directory), principal.clone(), Rights::ALL).await {
+            match self
+                .revoke(FileTarget::Inode(grant.directory), principal.clone(), Rights::ALL)
+                .await
+            {
                 Ok(_) | Err(ClientError::NotFound { .. }) => {}
                 Err(error) => return Err(error),
             }
@@ -210,7 +233,8 @@ impl Grants<'_> {
 impl Client {
     /// Returns the directory to record as a user's home.
     ///
-    /// Version 0.1.0 did not record homes. So without `explicit_home`, this looks for the default home directory, unless the user already has a recorded home.
+    /// Version 0.1.0 did not record homes. So without `explicit_home`, this looks for the default
+    /// home directory, unless the user already has a recorded home.
     ///
     /// # Errors
     /// `explicit_home` does not exist.

@@ -4,8 +4,8 @@ use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use crate::files::listing::all_pages;
 use dfs_core::wire::metadata::{
-    AccessKey, AccessKeyId, AccessKeyInfo, AccessSecret, CreateAccessKey, ExportKeySecret, FetchAccessKey,
-    ImportKeySecret, KeySecret, ListAccessKeys, RevokeAccessKey,
+    AccessKey, AccessKeyId, AccessKeyInfo, AccessSecret, CreateAccessKey, ExportKeySecret,
+    FetchAccessKey, ImportKeySecret, KeySecret, ListAccessKeys, RevokeAccessKey,
 };
 
 /// The operations on access keys. See [`Client::access_keys`](crate::Client::access_keys).
@@ -76,7 +76,8 @@ impl AccessKeys<'_> {
     /// Restores the cluster secret after a recovery. Needs an administrator.
     ///
     /// # Errors
-    /// [`Refusal::NotFound`](dfs_core::refusal::Refusal::NotFound) if the keys were not made with this secret.
+    /// [`Refusal::NotFound`](dfs_core::refusal::Refusal::NotFound) if the keys were not made with
+    /// this secret.
     pub async fn import_secret(self, secret: KeySecret) -> Result<(), ClientError> {
         self.0.ask_once(&ImportKeySecret { secret }, Subject::Cluster).await
     }

@@ -32,11 +32,11 @@ use dfs_core::settings::{ClusterSettings, SettingChange};
 use dfs_core::time::WallTime;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
-    AddMetadataNode, BackupPage, BackupPosition, ChangeSettings, ChunkTotals, ClusterStatus, ClusterSummary,
-    CountCopies, DegradedFiles, DescribeNode, DiscardUnknown, Event, ExplainChunks, FileAtRisk, FindReceipts, Health,
-    Leadership, ListDegradedFiles, ListEvents, ListNodes, MetadataNodeInfo, NodeDescription, NodeHealthHistory,
-    NodeHistory, NodeMode, NodePage, ReadBackup, ReceiptFilter, RemoveMetadataNode, SetNodeMode, ShowSettings,
-    StorageNodeInfo,
+    AddMetadataNode, BackupPage, BackupPosition, ChangeSettings, ChunkTotals, ClusterStatus,
+    ClusterSummary, CountCopies, DegradedFiles, DescribeNode, DiscardUnknown, Event, ExplainChunks,
+    FileAtRisk, FindReceipts, Health, Leadership, ListDegradedFiles, ListEvents, ListNodes,
+    MetadataNodeInfo, NodeDescription, NodeHealthHistory, NodeHistory, NodeMode, NodePage,
+    ReadBackup, ReceiptFilter, RemoveMetadataNode, SetNodeMode, ShowSettings, StorageNodeInfo,
 };
 use dfs_core::wire::metadata::{CodingSurvey, SurveyCoding};
 use dfs_transport::exchange::CallError;
@@ -69,13 +69,17 @@ pub type MemberDescriptions = BTreeMap<NodeId, NodeDescription>;
 
 impl ClusterNodes {
     /// Returns the certificate expiry time of each node that has reported one.
-    pub fn certificates<'n>(&'n self, members: &'n MemberDescriptions) -> impl Iterator<Item = (NodeName, WallTime)> {
-        let metadata = members.iter().map(|(node, member)| (NodeName::metadata(*node), member.certificate_expires));
-        let storage = self
-            .storage
+    pub fn certificates<'n>(
+        &'n self,
+        members: &'n MemberDescriptions,
+    ) -> impl Iterator<Item = (NodeName, WallTime)> {
+        let metadata = members
             .iter()
-            .filter(|node| node.health == Health::Alive)
-            .filter_map(|node| Some((NodeName::storage(node.address.node), node.load?.certificate_expires?)));
+            .map(|(node, member)| (NodeName::metadata(*node), member.certificate_expires));
+        let storage =
+            self.storage.iter().filter(|node| node.health == Health::Alive).filter_map(|node| {
+                Some((NodeName::storage(node.address.node), node.load?.certificate_expires?))
+            });
 
         metadata.chain(storage)
     }
@@ -116,14 +120,24 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// The node does not respond.
-    pub async fn path_mtu(self, address: SocketAddr, role: Role, expected: u16) -> Result<u16, CallError> {
+    pub async fn path_mtu(
+        self,
+        address: SocketAddr,
+        role: Role,
+        expected: u16,
+    ) -> Result<u16, CallError> {
         let destination = Destination { address, role, node: None };
         let deadline = Instant::now() + MTU_SEARCH;
 
         loop {
             self.0
                 .peers
-                .call(&destination, ConnectionClass::Bulk, &DescribeNode {}, Instant::now() + MTU_SEARCH)
+                .call(
+                    &destination,
+                    ConnectionClass::Bulk,
+                    &DescribeNode {},
+                    Instant::now() + MTU_SEARCH,
+                )
                 .await?;
             let mtu = self.0.peers.largest_datagram_to(&destination).unwrap_or(0);
             if mtu >= expected || Instant::now() >= deadline {
@@ -137,7 +151,11 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// The node does not respond in time, or its role is not `role`.
-    pub async fn describe_node(self, address: SocketAddr, role: Role) -> Result<NodeDescription, CallError> {
+    pub async fn describe_node(
+        self,
+        address: SocketAddr,
+        role: Role,
+    ) -> Result<NodeDescription, CallError> {
         let destination = Destination { address, role, node: None };
         let deadline = Instant::now() + Duration::from_millis(METADATA_ATTEMPT_MS);
         self.0.peers.call(&destination, ConnectionClass::Control, &DescribeNode {}, deadline).await
@@ -147,7 +165,8 @@ impl Admin<'_> {
     ///
     /// The leader does not know their versions and certificates.
     pub async fn describe_members(self, members: &[MetadataNodeInfo]) -> MemberDescriptions {
-        let addresses = members.iter().filter(|member| member.responds()).map(|member| member.address);
+        let addresses =
+            members.iter().filter(|member| member.responds()).map(|member| member.address);
         let requests = addresses.map(|NodeAddress { node, address }| async move {
             Some((node, self.describe_node(address, Role::Metadata).await.ok()?))
         });
@@ -162,7 +181,8 @@ impl Admin<'_> {
 
     /// Returns all metadata nodes and storage nodes of the cluster.
     pub async fn nodes(self) -> Result<ClusterNodes, ClientError> {
-        let mut nodes = ClusterNodes { metadata: Vec::new(), storage: Vec::new(), gateways: Vec::new() };
+        let mut nodes =
+            ClusterNodes { metadata: Vec::new(), storage: Vec::new(), gateways: Vec::new() };
         let mut after: Option<NodeId> = None;
 
         loop {
@@ -176,7 +196,9 @@ impl Admin<'_> {
                 return Ok(nodes);
             }
             if last <= after {
-                return Err(ClientError::InvalidReply("a page of nodes does not follow the previous one"));
+                return Err(ClientError::InvalidReply(
+                    "a page of nodes does not follow the previous one",
+                ));
             }
             after = last;
         }
@@ -203,7 +225,10 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// The new settings would contradict each other.
-    pub async fn change_settings(self, changes: Vec<SettingChange>) -> Result<ClusterSettings, ClientError> {
+    pub async fn change_settings(
+        self,
+        changes: Vec<SettingChange>,
+    ) -> Result<ClusterSettings, ClientError> {
         self.0.ask_once(&ChangeSettings { changes }, Subject::Cluster).await
     }
 
@@ -225,12 +250,16 @@ impl Admin<'_> {
 
     /// Returns the next part of a metadata backup.
     ///
-    /// Pass `None` to start a backup, and then the position from the previous part. The concatenated parts form the backup file.
+    /// Pass `None` to start a backup, and then the position from the previous part. The
+    /// concatenated parts form the backup file.
     ///
     /// # Errors
-    /// [`Refusal::BackupGone`](dfs_core::refusal::Refusal::BackupGone) if the backup has to start again, because the
-    /// leader has changed or has written a new Raft snapshot.
-    pub async fn read_backup(self, position: Option<BackupPosition>) -> Result<BackupPage, ClientError> {
+    /// [`Refusal::BackupGone`](dfs_core::refusal::Refusal::BackupGone) if the backup has to start
+    /// again, because the leader has changed or has written a new Raft snapshot.
+    pub async fn read_backup(
+        self,
+        position: Option<BackupPosition>,
+    ) -> Result<BackupPage, ClientError> {
         self.0.leader.ask(&ReadBackup { position }, Subject::Cluster).await
     }
 
@@ -260,7 +289,8 @@ impl Admin<'_> {
     pub async fn survey_coding(self) -> Result<CodingSurvey, ClientError> {
         let mut sum = CodingSurvey::default();
         loop {
-            let page = self.0.leader.ask(&SurveyCoding { after: sum.next }, Subject::Cluster).await?;
+            let page =
+                self.0.leader.ask(&SurveyCoding { after: sum.next }, Subject::Cluster).await?;
             sum = sum.with(page);
             if sum.next.is_none() {
                 return Ok(sum);
@@ -270,7 +300,9 @@ impl Admin<'_> {
 
     /// Counts the live replicas of all chunks, from the metadata alone.
     ///
-    /// If `without` names a node, only that node's chunks are examined, and only their replicas on other nodes count. Calls `at_risk` for each under-replicated or misplaced file, possibly several times for a large or composed file.
+    /// If `without` names a node, only that node's chunks are examined, and only their replicas on
+    /// other nodes count. Calls `at_risk` for each under-replicated or misplaced file, possibly
+    /// several times for a large or composed file.
     pub async fn count_copies(
         self,
         without: Option<NodeId>,
@@ -286,7 +318,8 @@ impl Admin<'_> {
 
     /// Like [`Admin::count_copies`], but also reports references that the totals leave out.
     ///
-    /// For such a reference, the second argument of `at_risk` is false. It either raises no alarm, or does not delay a drain of `without`.
+    /// For such a reference, the second argument of `at_risk` is false. It either raises no alarm,
+    /// or does not delay a drain of `without`.
     pub async fn count_all_copies(
         self,
         without: Option<NodeId>,
@@ -314,7 +347,8 @@ impl Admin<'_> {
 
     /// Returns the files with the fewest live replicas.
     ///
-    /// This is cheap, because repair has already found them. For a complete list, use [`Admin::count_copies`], which reads all metadata.
+    /// This is cheap, because repair has already found them. For a complete list, use
+    /// [`Admin::count_copies`], which reads all metadata.
     pub async fn degraded_files(self) -> Result<DegradedFiles, ClientError> {
         self.0.leader.ask(&ListDegradedFiles {}, Subject::Cluster).await
     }
@@ -331,13 +365,18 @@ impl Admin<'_> {
     }
 
     /// Returns up to `limit` repair receipts, newest first.
-    pub async fn receipts(self, filter: ReceiptFilter, limit: usize) -> Result<Vec<ReceiptRecord>, ClientError> {
+    pub async fn receipts(
+        self,
+        filter: ReceiptFilter,
+        limit: usize,
+    ) -> Result<Vec<ReceiptRecord>, ClientError> {
         let mut receipts = Vec::new();
         let mut next = Some(u64::MAX);
         while let Some(before) = next
             && receipts.len() < limit
         {
-            let page = self.0.leader.ask(&FindReceipts { filter, before }, Subject::Cluster).await?;
+            let page =
+                self.0.leader.ask(&FindReceipts { filter, before }, Subject::Cluster).await?;
             receipts.extend(page.receipts);
             next = page.before;
         }
@@ -347,7 +386,10 @@ impl Admin<'_> {
     }
 
     /// Explains the state of the least healthy chunk in `ranges`, if they have any chunks.
-    pub async fn explain(self, mut ranges: Vec<ExplainChunks>) -> Result<Option<ChunkExplanation>, ClientError> {
+    pub async fn explain(
+        self,
+        mut ranges: Vec<ExplainChunks>,
+    ) -> Result<Option<ChunkExplanation>, ClientError> {
         let mut worst = None;
         while let Some(range) = ranges.pop() {
             let page = self.0.leader.ask(&range, Subject::Cluster).await?;

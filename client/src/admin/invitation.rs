@@ -1,6 +1,7 @@
 //! An invitation: one line of text with everything that a machine or user needs to join.
 //!
-//! The line is `dfs1-` and then, in base64url (RFC 4648, section 5), the encoded [`Invitation`] and its CRC-32C.
+//! The line is `dfs1-` and then, in base64url (RFC 4648, section 5), the encoded [`Invitation`] and
+//! its CRC-32C.
 
 use crate::files::client::Client;
 use crate::files::error::ClientError;
@@ -74,8 +75,14 @@ impl Invitation {
     /// # Errors
     /// The certificate cannot be used, or the local socket cannot be opened.
     pub fn client(&self, world: &World, settings: ClientSettings) -> Result<Client, ClientError> {
-        let identity = Identity::from_parts(&self.root, self.certificate.clone(), OwnKey(self.key))?;
-        Client::new(world, identity, self.addresses.clone(), ClientSettings { cluster: Some(self.cluster), ..settings })
+        let identity =
+            Identity::from_parts(&self.root, self.certificate.clone(), OwnKey(self.key))?;
+        Client::new(
+            world,
+            identity,
+            self.addresses.clone(),
+            ClientSettings { cluster: Some(self.cluster), ..settings },
+        )
     }
 }
 
@@ -86,11 +93,18 @@ impl FromStr for Invitation {
     fn from_str(text: &str) -> Result<Invitation, InvalidInvitation> {
         let text: String = text.split_whitespace().collect();
         let Some(encoded) = text.strip_prefix(PREFIX) else {
-            let version = text.strip_prefix("dfs").and_then(|rest| rest.split_once('-')?.0.parse::<u8>().ok());
-            return Err(if version.is_some() { InvalidInvitation::TooNew } else { InvalidInvitation::Other });
+            let version = text
+                .strip_prefix("dfs")
+                .and_then(|rest| rest.split_once('-')?.0.parse::<u8>().ok());
+            return Err(if version.is_some() {
+                InvalidInvitation::TooNew
+            } else {
+                InvalidInvitation::Other
+            });
         };
 
-        let bytes = BASE64_URL_SAFE_NO_PAD.decode(encoded).map_err(|_| InvalidInvitation::Damaged)?;
+        let bytes =
+            BASE64_URL_SAFE_NO_PAD.decode(encoded).map_err(|_| InvalidInvitation::Damaged)?;
         let (content, checksum) = bytes.split_last_chunk().ok_or(InvalidInvitation::Damaged)?;
         if crc32c(content).to_le_bytes() != *checksum {
             return Err(InvalidInvitation::Damaged);
@@ -108,7 +122,10 @@ mod tests {
     fn an_invitation_survives_line_breaks_and_nothing_else() {
         let invitation = Invitation {
             cluster: ClusterId(7),
-            addresses: vec!["10.0.0.1:7001".parse().unwrap(), "dfs.example.com:7001".parse().unwrap()],
+            addresses: vec![
+                "10.0.0.1:7001".parse().unwrap(),
+                "dfs.example.com:7001".parse().unwrap(),
+            ],
             role: InvitedRole::User("alice".into()),
             created: WallTime(1),
             expires: WallTime(2),
@@ -124,7 +141,10 @@ mod tests {
             assert_eq!(line[..length].parse::<Invitation>(), Err(InvalidInvitation::Damaged));
         }
 
-        assert_eq!(line.replacen("dfs1", "dfs2", 1).parse::<Invitation>(), Err(InvalidInvitation::TooNew));
+        assert_eq!(
+            line.replacen("dfs1", "dfs2", 1).parse::<Invitation>(),
+            Err(InvalidInvitation::TooNew)
+        );
         assert_eq!("/mnt/disk1".parse::<Invitation>(), Err(InvalidInvitation::Other));
     }
 }

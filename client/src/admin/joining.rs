@@ -10,8 +10,9 @@ use dfs_core::refusal::Refusal;
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::ReportHost;
 use dfs_core::wire::metadata::{
-    InvitationInfo, Invite, InvitedRole, IssuerInfo, Join, JoinRefusal, Joined, KeyHolder, ListHolders,
-    ListInvitations, ListIssuers, ProbePorts, ProbedPorts, RemoveHost, RevokeInvitation, RevokeIssuers, SetIssuer,
+    InvitationInfo, Invite, InvitedRole, IssuerInfo, Join, JoinRefusal, Joined, KeyHolder,
+    ListHolders, ListInvitations, ListIssuers, ProbePorts, ProbedPorts, RemoveHost,
+    RevokeInvitation, RevokeIssuers, SetIssuer,
 };
 use dfs_transport::address::HostAddress;
 use dfs_transport::exchange::CallError;
@@ -28,7 +29,8 @@ const ROTATION_WAIT: Duration = Duration::from_secs(10);
 /// The pause between two checks during [`ROTATION_WAIT`].
 const ROTATION_POLL: Duration = Duration::from_millis(200);
 
-/// The operations on invitations, hosts and certificates. See [`Client::joining`](crate::Client::joining).
+/// The operations on invitations, hosts and certificates. See
+/// [`Client::joining`](crate::Client::joining).
 #[derive(Clone, Copy, Debug)]
 pub struct Joining<'c>(pub(crate) &'c Arc<ClientContext>);
 
@@ -50,18 +52,32 @@ impl Joining<'_> {
     ///
     /// # Errors
     /// [`JoinRefusal::NoIssuer`] if an external authority signs the cluster's certificates.
-    pub async fn invite(&self, role: InvitedRole, uses: u32, validity: Duration) -> Result<Invitation, ClientError> {
+    pub async fn invite(
+        &self,
+        role: InvitedRole,
+        uses: u32,
+        validity: Duration,
+    ) -> Result<Invitation, ClientError> {
         let key = OwnKey::generate(&self.0.world);
         let request = Invite { key: key.public(), role: role.clone(), uses, validity };
         let certificate = self.0.leader.ask(&request, Subject::Cluster).await?;
-        let expires = Identity::from_parts(self.credentials().root(), certificate.clone(), key)?.expires();
+        let expires =
+            Identity::from_parts(self.credentials().root(), certificate.clone(), key)?.expires();
 
         let leadership = self.0.leader.who_leads().await?;
-        let host_names = self.0.leader.seeds().iter().filter(|seed| matches!(seed, HostAddress::Name { .. })).cloned();
+        let host_names = self
+            .0
+            .leader
+            .seeds()
+            .iter()
+            .filter(|seed| matches!(seed, HostAddress::Name { .. }))
+            .cloned();
 
         Ok(Invitation {
             cluster: leadership.cluster.ok_or(ClientError::Refused(Refusal::Unavailable))?.id,
-            addresses: host_names.chain(leadership.members.iter().map(|member| member.address.into())).collect(),
+            addresses: host_names
+                .chain(leadership.members.iter().map(|member| member.address.into()))
+                .collect(),
             role,
             created: WallTime(expires.0.saturating_sub(whole_milliseconds(validity))),
             expires,
@@ -83,11 +99,18 @@ impl Joining<'_> {
 
     /// Requests certificates for the key of a user or host, and for the host's new nodes.
     ///
-    /// `name` is the preferred name of a new host. This client must come from an [invitation](Invitation::client), or belong to a host that adds disks. A retry with the same keys gets the same names.
+    /// `name` is the preferred name of a new host. This client must come from an
+    /// [invitation](Invitation::client), or belong to a host that adds disks. A retry with the same
+    /// keys gets the same names.
     ///
     /// # Errors
     /// A [`JoinRefusal`]. A refused request does not use up the invitation.
-    pub async fn join(&self, holder: OwnKey, name: &str, nodes: &[(Role, OwnKey)]) -> Result<Joined, ClientError> {
+    pub async fn join(
+        &self,
+        holder: OwnKey,
+        name: &str,
+        nodes: &[(Role, OwnKey)],
+    ) -> Result<Joined, ClientError> {
         let sender = self.0.endpoint.key_id();
         let request = Join {
             holder: holder.prove(sender),
@@ -98,13 +121,20 @@ impl Joining<'_> {
 
         let reply = self.0.leader.ask(&request, Subject::Cluster).await?;
         let is_complete = reply.certificates.len() == nodes.len() + 1;
-        if is_complete { Ok(reply) } else { Err(ClientError::InvalidReply("a certificate is missing")) }
+        if is_complete {
+            Ok(reply)
+        } else {
+            Err(ClientError::InvalidReply("a certificate is missing"))
+        }
     }
 
     /// Makes the leader try to connect to these addresses for one second.
     ///
     /// Ordinary users must pass an empty list, and learn only the leader's time.
-    pub async fn probe(&self, targets: Vec<(Role, SocketAddr)>) -> Result<ProbedPorts, ClientError> {
+    pub async fn probe(
+        &self,
+        targets: Vec<(Role, SocketAddr)>,
+    ) -> Result<ProbedPorts, ClientError> {
         self.0.leader.ask(&ProbePorts { targets }, Subject::Cluster).await
     }
 
@@ -121,7 +151,8 @@ impl Joining<'_> {
 
     /// Returns true if an administrator has this name. Needs an administrator.
     pub async fn has_administrator(&self, name: &str) -> Result<bool, ClientError> {
-        // Check the caller first. An administrator created with the recovery key is not listed until its first renewal.
+        // Check the caller first. An administrator created with the recovery key is not listed
+        // until its first renewal.
         if self.0.endpoint.identity().name == name {
             return Ok(true);
         }
@@ -155,7 +186,8 @@ impl Joining<'_> {
 
     /// Returns the history of the metadata, which a new issuer must name.
     pub async fn history(&self) -> Result<History, ClientError> {
-        // Find the leader with a request first, because a follower may not know the cluster's history yet.
+        // Find the leader with a request first, because a follower may not know the cluster's
+        // history yet.
         self.issuers().await?;
 
         let leadership = self.0.leader.who_leads().await?;
@@ -170,20 +202,28 @@ impl Joining<'_> {
 
     /// Makes the cluster sign with a new issuer, and revokes the earlier issuers.
     ///
-    /// The metadata nodes must switch first. If some respond but do not switch in time, this returns their names and revokes nothing. Other nodes and clients renew their certificates when a node refuses the old ones.
+    /// The metadata nodes must switch first. If some respond but do not switch in time, this
+    /// returns their names and revokes nothing. Other nodes and clients renew their certificates
+    /// when a node refuses the old ones.
     pub async fn rotate(&self, issuer: &SetIssuer) -> Result<Vec<NodeName>, ClientError> {
         self.set_issuer(issuer).await?;
 
-        // Wait until all responding members use the new issuer. A member with a revoked certificate would be cut off from the leader, and would never learn of the new issuer.
+        // Wait until all responding members use the new issuer. A member with a revoked certificate
+        // would be cut off from the leader, and would never learn of the new issuer.
         let admin = Admin(self.0);
         let deadline = Instant::now() + ROTATION_WAIT;
         loop {
             let members = admin.nodes().await?.metadata;
             let descriptions = admin.describe_members(&members).await;
-            let responding_nodes = members.iter().filter(|member| member.responds()).map(|member| member.address.node);
-            let is_late =
-                |node: &_| descriptions.get(node).is_none_or(|member| member.issuer.is_some_and(|id| id != issuer.id));
-            let late_nodes: Vec<NodeName> = responding_nodes.filter(is_late).map(NodeName::metadata).collect();
+            let responding_nodes =
+                members.iter().filter(|member| member.responds()).map(|member| member.address.node);
+            let is_late = |node: &_| {
+                descriptions
+                    .get(node)
+                    .is_none_or(|member| member.issuer.is_some_and(|id| id != issuer.id))
+            };
+            let late_nodes: Vec<NodeName> =
+                responding_nodes.filter(is_late).map(NodeName::metadata).collect();
 
             if late_nodes.is_empty() {
                 break;

@@ -1,14 +1,18 @@
 //! Mirrors, which keep a copy of a directory in another cluster. See ADR 0064.
 //!
-//! A mirror is a client of both clusters. It keeps all its state in the target's metadata, so any machine can run the next round.
+//! A mirror is a client of both clusters. It keeps all its state in the target's metadata, so any
+//! machine can run the next round.
 //!
 //! - The *source* is the original directory, and the *target* is its read-only copy.
 //! - A *round* copies one snapshot of the source, its *goal*.
 //! - The *base* is the source snapshot that the last complete round copied.
 //! - The *checkpoint* is the target's snapshot with the same contents as the base.
-//! - A *run* is one attempt at a round. If it is interrupted, the round stays *open* and the next run resumes it.
+//! - A *run* is one attempt at a round. If it is interrupted, the round stays *open* and the next
+//!   run resumes it.
 //!
-//! This file sets mirrors up and changes their roles. `runner` schedules the rounds, `round` chooses the goal, `walk` copies the names, and `content` copies the bytes. `verification` checks the result.
+//! This file sets mirrors up and changes their roles. `runner` schedules the rounds, `round`
+//! chooses the goal, `walk` copies the names, and `content` copies the bytes. `verification` checks
+//! the result.
 
 mod content;
 mod equality;
@@ -32,9 +36,9 @@ use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    ChangeMirror, Difference, FileTarget, MirrorChange, MirrorGoal, MirrorPace, MirrorRefusal, MirrorRole,
-    MirrorSource, MirrorStatus, NewTarget, Principal, Right, ShowMirror, SnapshotAction, SnapshotAuthor,
-    SnapshotRefusal, SourceRole, TargetRole, UserSettings,
+    ChangeMirror, Difference, FileTarget, MirrorChange, MirrorGoal, MirrorPace, MirrorRefusal,
+    MirrorRole, MirrorSource, MirrorStatus, NewTarget, Principal, Right, ShowMirror,
+    SnapshotAction, SnapshotAuthor, SnapshotRefusal, SourceRole, TargetRole, UserSettings,
 };
 
 /// The name prefix of the users that are created for mirror targets.
@@ -79,7 +83,8 @@ pub enum MirrorError {
     HasVersions,
     /// The name belongs to a user who may have more rights than a mirror needs.
     #[error(
-        "{0} is the name of an ordinary user, an administrator or a target, whose rights the other site must not get"
+        "{0} is the name of an ordinary user, an administrator or a target, whose rights the \
+         other site must not get"
     )]
     OrdinaryUser(String),
     /// The named directory of this cluster already mirrors the same source.
@@ -108,7 +113,8 @@ pub enum MirrorError {
     /// The open round was undone only in part.
     #[error(transparent)]
     Rollback(IncompleteRollback),
-    /// One of the caller's own steps failed, such as in the work that it passed to [`MirrorRunner::take_over`].
+    /// One of the caller's own steps failed, such as in the work that it passed to
+    /// [`MirrorRunner::take_over`].
     #[error(transparent)]
     Caller(Box<dyn std::error::Error + Send + Sync>),
 }
@@ -121,7 +127,12 @@ impl From<MirrorRefusal> for MirrorError {
 
 impl Default for TargetOptions {
     fn default() -> TargetOptions {
-        TargetOptions { pace: MirrorPace::default(), needs_schedule: true, keep: None, accepts_versions: false }
+        TargetOptions {
+            pace: MirrorPace::default(),
+            needs_schedule: true,
+            keep: None,
+            accepts_versions: false,
+        }
     }
 }
 
@@ -139,8 +150,10 @@ impl MirrorError {
     fn is_caused_by_goal(&self) -> bool {
         let Some(error) = self.local() else { return false };
 
-        let is_bad_name =
-            matches!(error, ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep) | ClientError::Name(_));
+        let is_bad_name = matches!(
+            error,
+            ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep) | ClientError::Name(_)
+        );
         is_bad_name || error.kind() == ErrorKind::Quota
     }
 
@@ -181,7 +194,8 @@ impl Mirrors {
 
     /// Changes the role of the directory with one log entry.
     ///
-    /// Prefer methods such as [`Mirrors::promote`], which also run the steps before and after the change.
+    /// Prefer methods such as [`Mirrors::promote`], which also run the steps before and after the
+    /// change.
     ///
     /// # Errors
     /// Fails if a file in the directory also has a hard link outside of it.
@@ -208,8 +222,11 @@ impl Mirrors {
             return Err(MirrorRefusal::IsTarget.into());
         }
 
-        // Refuse the names of administrators too: they have no user record, but can own buckets and sessions under their name.
-        if user.starts_with(TARGET_USER_PREFIX) || Joining(&self.0.tree.client).has_administrator(user).await? {
+        // Refuse the names of administrators too: they have no user record, but can own buckets and
+        // sessions under their name.
+        if user.starts_with(TARGET_USER_PREFIX)
+            || Joining(&self.0.tree.client).has_administrator(user).await?
+        {
             return Err(MirrorError::OrdinaryUser(user.to_owned()));
         }
 
@@ -217,7 +234,9 @@ impl Mirrors {
         self.change(MirrorChange::Allow(user.to_owned())).await?;
 
         let principal = Principal::User(user.to_owned());
-        Grants(&self.0.tree.client).grant(self.0.target(), principal, Right::List | Right::Read).await?;
+        Grants(&self.0.tree.client)
+            .grant(self.0.target(), principal, Right::List | Right::Read)
+            .await?;
         Ok(())
     }
 
@@ -227,11 +246,17 @@ impl Mirrors {
         let settings = UserSettings { is_mirror: true, ..UserSettings::default() };
         let settings = match users.set_up(name, None, settings).await {
             Ok(()) => settings,
-            Err(ClientError::Refused(Refusal::UserExists { .. })) => *users.show(name).await?.settings,
+            Err(ClientError::Refused(Refusal::UserExists { .. })) => {
+                *users.show(name).await?.settings
+            }
             Err(error) => return Err(error.into()),
         };
 
-        if settings.is_mirror { Ok(settings) } else { Err(MirrorError::OrdinaryUser(name.to_owned())) }
+        if settings.is_mirror {
+            Ok(settings)
+        } else {
+            Err(MirrorError::OrdinaryUser(name.to_owned()))
+        }
     }
 
     /// Sets up a user for a new target, and returns its name.
@@ -257,11 +282,17 @@ impl Mirrors {
 
     /// Makes the directory a target of `source`, unless it already is.
     ///
-    /// The directory must be absent, empty, or unchanged since a snapshot that both sides have; see [`TargetOptions::keep`]. Returns the user that runs the rounds, who has rights only in this directory.
+    /// The directory must be absent, empty, or unchanged since a snapshot that both sides have; see
+    /// [`TargetOptions::keep`]. Returns the user that runs the rounds, who has rights only in this
+    /// directory.
     ///
     /// # Errors
     /// [`MirrorError::Diverged`] has the changes that would be lost.
-    pub async fn add(&self, source: &Mirrors, options: &TargetOptions) -> Result<String, MirrorError> {
+    pub async fn add(
+        &self,
+        source: &Mirrors,
+        options: &TargetOptions,
+    ) -> Result<String, MirrorError> {
         let source_status = source.show().await.map_err(MirrorError::Source)?;
         let old_role = match self.show().await {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -269,7 +300,9 @@ impl Mirrors {
         };
 
         let user = match &old_role {
-            Some(MirrorRole::Target(target)) if target.source == source_status.place => target.user.clone(),
+            Some(MirrorRole::Target(target)) if target.source == source_status.place => {
+                target.user.clone()
+            }
             Some(MirrorRole::Target(_)) => return Err(MirrorError::OtherSource),
             _ => {
                 self.check_new_source(&source_status, options.accepts_versions).await?;
@@ -282,17 +315,24 @@ impl Mirrors {
         }
 
         let rights = Right::List | Right::Read | Right::Write.into();
-        Grants(&self.0.tree.client).grant(self.0.target(), Principal::User(user.clone()), rights).await?;
+        Grants(&self.0.tree.client)
+            .grant(self.0.target(), Principal::User(user.clone()), rights)
+            .await?;
         Ok(user)
     }
 
     /// Checks that the directory may begin to follow a source.
-    async fn check_new_source(&self, source: &MirrorStatus, accepts_versions: bool) -> Result<(), MirrorError> {
+    async fn check_new_source(
+        &self,
+        source: &MirrorStatus,
+        accepts_versions: bool,
+    ) -> Result<(), MirrorError> {
         if source.has_versions && !accepts_versions {
             return Err(MirrorError::HasVersions);
         }
 
-        // Refuse a second target of the same source: with the same user there, each would delete the snapshots of the other.
+        // Refuse a second target of the same source: with the same user there, each would delete
+        // the snapshots of the other.
         for mirror in self.0.tree.mirrors().await? {
             if mirror.target().is_some_and(|target| target.source == source.place) {
                 return Err(MirrorError::HasTarget(mirror_name(&mirror)));
@@ -314,7 +354,8 @@ impl Mirrors {
         if let Some(name) = &self.0.directory
             && tree.find(name.clone()).await?.is_none()
         {
-            tree.make_directory(name.clone(), FileTime::from(tree.client.world.wall_clock.now())).await?;
+            tree.make_directory(name.clone(), FileTime::from(tree.client.world.wall_clock.now()))
+                .await?;
         }
 
         // Find the newest mirror snapshot that both sides have.
@@ -331,9 +372,11 @@ impl Mirrors {
             keep: options.keep,
         };
 
-        // Try with an empty user name first, so that a refusal leaves no new user behind. The cluster checks the user last.
+        // Try with an empty user name first, so that a refusal leaves no new user behind. The
+        // cluster checks the user last.
         match self.change(MirrorChange::Add(new_target.clone())).await {
-            Ok(()) | Err(MirrorError::Local(ClientError::Refused(Refusal::UnknownUser { .. }))) => {}
+            Ok(()) | Err(MirrorError::Local(ClientError::Refused(Refusal::UnknownUser { .. }))) => {
+            }
             Err(error) => {
                 if error.refusal() == Some(&MirrorRefusal::Diverged)
                     && let Some(snapshot) = common_snapshot
@@ -351,11 +394,16 @@ impl Mirrors {
 
     /// Makes a target's next round compare both trees in full.
     ///
-    /// Also puts a hold on the checkpoint. If `source` is given, the target switches to that source.
+    /// Also puts a hold on the checkpoint. If `source` is given, the target switches to that
+    /// source.
     ///
     /// # Errors
     /// The target is paused or unconfirmed, or [`Mirrors::add`] would refuse the new source.
-    pub async fn resync(&self, source: Option<&MirrorStatus>, accepts_versions: bool) -> Result<(), MirrorError> {
+    pub async fn resync(
+        &self,
+        source: Option<&MirrorStatus>,
+        accepts_versions: bool,
+    ) -> Result<(), MirrorError> {
         let mirror = self.show().await?.mirror.ok_or(MirrorRefusal::NotTarget)?;
         let mut place = mirror.runnable_target()?.source;
 
@@ -371,8 +419,9 @@ impl Mirrors {
 
     /// Makes a target writable, removes its user, and returns the last copied snapshot.
     ///
-    /// The target must have the last state of its demoted source. With `is_forced`, the source may have later changes, and an open round
-    /// is stopped and undone. On a demoted source, `is_forced` makes the source writable again.
+    /// The target must have the last state of its demoted source. With `is_forced`, the source may
+    /// have later changes, and an open round is stopped and undone. On a demoted source,
+    /// `is_forced` makes the source writable again.
     ///
     /// # Errors
     /// Even a forced promotion fails if no round has completed yet.
@@ -393,7 +442,8 @@ impl Mirrors {
 
     /// Turns a source or target back into an ordinary directory.
     ///
-    /// A target keeps the contents of its last complete round. A source's mirror users lose their rights on it, and their snapshots are deleted unless they are held.
+    /// A target keeps the contents of its last complete round. A source's mirror users lose their
+    /// rights on it, and their snapshots are deleted unless they are held.
     pub async fn remove(&self) -> Result<(), MirrorError> {
         match self.show().await?.mirror.ok_or(MirrorRefusal::NotTarget)?.role {
             MirrorRole::Target(target) => {
@@ -404,7 +454,9 @@ impl Mirrors {
                 self.change(MirrorChange::Remove).await?;
                 self.remove_user(&target.user).await;
             }
-            MirrorRole::Source(source) if source.is_demoted => return Err(MirrorRefusal::NeedsForce.into()),
+            MirrorRole::Source(source) if source.is_demoted => {
+                return Err(MirrorRefusal::NeedsForce.into());
+            }
             MirrorRole::Source(source) => {
                 self.revoke_readers(source).await?;
                 for snapshot in self.0.list().await? {

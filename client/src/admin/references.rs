@@ -7,8 +7,9 @@ use dfs_core::limit::CHANGES_IN_FLIGHT_MAX;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    BucketRefusal, GroupPage, KeptBlob, ListKeptBlobs, ListReferences, ListedReference, LocateOpenBlob,
-    ReferenceCursor, ReferenceId, ReferenceKind, ReferenceNames, SetReferenceCopies,
+    BucketRefusal, GroupPage, KeptBlob, ListKeptBlobs, ListReferences, ListedReference,
+    LocateOpenBlob, ReferenceCursor, ReferenceId, ReferenceKind, ReferenceNames,
+    SetReferenceCopies,
 };
 use dfs_transport::lock::Mutex;
 use futures_util::{TryStreamExt, stream};
@@ -50,9 +51,12 @@ impl ReferenceListing {
         while self.page.is_empty()
             && let Some(&kind) = self.kinds.front()
         {
-            let request = ListReferences { kind, names: self.names.clone(), after: self.after.clone() };
+            let request =
+                ListReferences { kind, names: self.names.clone(), after: self.after.clone() };
             let mut page = match self.tree.client.leader.ask(&request, Subject::Cluster).await {
-                Err(ClientError::Refused(refusal @ (Refusal::UnknownMethod | Refusal::AccessDenied { .. }))) => {
+                Err(ClientError::Refused(
+                    refusal @ (Refusal::UnknownMethod | Refusal::AccessDenied { .. }),
+                )) => {
                     self.is_unsupported = refusal == Refusal::UnknownMethod;
                     self.kinds.clear();
                     break;
@@ -63,7 +67,9 @@ impl ReferenceListing {
             if page.next.is_none() {
                 self.kinds.pop_front();
             } else if page.next == self.after {
-                return Err(ClientError::InvalidReply("a page of keepers does not follow the previous one"));
+                return Err(ClientError::InvalidReply(
+                    "a page of keepers does not follow the previous one",
+                ));
             }
 
             if kind == ReferenceKind::Displaced {
@@ -112,14 +118,28 @@ pub struct AppliedReplication {
 impl AppliedReplication {
     /// Counts the result of one change, and passes unexpected errors on.
     ///
-    /// `differs` is false if the reference already has the right replica count. Most refusals then count as success.
-    fn add(&mut self, kind: ReferenceKind, differs: bool, result: Result<(), ClientError>) -> Result<(), ClientError> {
+    /// `differs` is false if the reference already has the right replica count. Most refusals then
+    /// count as success.
+    fn add(
+        &mut self,
+        kind: ReferenceKind,
+        differs: bool,
+        result: Result<(), ClientError>,
+    ) -> Result<(), ClientError> {
         let reason = match result {
             Ok(()) => None,
-            Err(ClientError::NotFound { .. } | ClientError::Refused(Refusal::NotFound)) => return Ok(()),
-            Err(ClientError::Refused(Refusal::Bucket(BucketRefusal::Locked))) => Some(KeptCopies::Locked),
-            Err(ClientError::Refused(Refusal::LevelTooLow { .. })) => differs.then_some(KeptCopies::LevelTooLow),
-            Err(ClientError::Refused(Refusal::AccessDenied { .. })) if kind != ReferenceKind::File => {
+            Err(ClientError::NotFound { .. } | ClientError::Refused(Refusal::NotFound)) => {
+                return Ok(());
+            }
+            Err(ClientError::Refused(Refusal::Bucket(BucketRefusal::Locked))) => {
+                Some(KeptCopies::Locked)
+            }
+            Err(ClientError::Refused(Refusal::LevelTooLow { .. })) => {
+                differs.then_some(KeptCopies::LevelTooLow)
+            }
+            Err(ClientError::Refused(Refusal::AccessDenied { .. }))
+                if kind != ReferenceKind::File =>
+            {
                 differs.then_some(KeptCopies::Denied)
             }
             Err(ClientError::Refused(Refusal::NotPermitted)) if kind == ReferenceKind::Snapshot => {
@@ -143,7 +163,10 @@ impl Tree {
         ReferenceListing {
             tree: self.clone(),
             names,
-            kinds: ReferenceKind::ALL.into_iter().filter(|kind| *kind != ReferenceKind::File).collect(),
+            kinds: ReferenceKind::ALL
+                .into_iter()
+                .filter(|kind| *kind != ReferenceKind::File)
+                .collect(),
             after: None,
             page: VecDeque::new(),
             displaced: BTreeSet::new(),
@@ -152,7 +175,10 @@ impl Tree {
     }
 
     /// Returns all blobs of a reference, or `None` if it is gone.
-    pub async fn kept_blobs(&self, item: &ListedReference) -> Result<Option<Vec<KeptBlob>>, ClientError> {
+    pub async fn kept_blobs(
+        &self,
+        item: &ListedReference,
+    ) -> Result<Option<Vec<KeptBlob>>, ClientError> {
         if let Some(blob) = item.blob {
             return Ok(Some(vec![blob]));
         }
@@ -169,19 +195,28 @@ impl Tree {
             match page.next {
                 None => return Ok(Some(blobs)),
                 next if next > request.after => request.after = next,
-                _ => return Err(ClientError::InvalidReply("a page of blobs does not follow the previous one")),
+                _ => {
+                    return Err(ClientError::InvalidReply(
+                        "a page of blobs does not follow the previous one",
+                    ));
+                }
             }
         }
     }
 
     /// Like [`Tree::locate_page`] for an open upload.
-    pub(crate) async fn locate_open(&self, blob: BlobNumber, first: GroupIndex) -> Result<GroupPage, ClientError> {
+    pub(crate) async fn locate_open(
+        &self,
+        blob: BlobNumber,
+        first: GroupIndex,
+    ) -> Result<GroupPage, ClientError> {
         self.client.leader.ask(&LocateOpenBlob { blob, first }, Subject::Cluster).await
     }
 
     /// Resets everything below a directory to its inherited replica count.
     ///
-    /// This covers files, older versions, parts and the trash. `expected` is the directory's replica count. Calls `on_file` for each changed file. Can be repeated after an error.
+    /// This covers files, older versions, parts and the trash. `expected` is the directory's
+    /// replica count. Calls `on_file` for each changed file. Can be repeated after an error.
     pub async fn inherit_replication(
         &self,
         directory: &FileName,
@@ -199,14 +234,16 @@ impl Tree {
         };
         files.try_for_each_concurrent(CHANGES_IN_FLIGHT_MAX, inherit).await?;
 
-        // Change the other references last, because a file that is replaced meanwhile becomes one of them.
+        // Change the other references last, because a file that is replaced meanwhile becomes one
+        // of them.
         let names = ReferenceNames { prefix: directory.prefix(), is_whole: false };
         self.set_reference_copies(names, None, Some(expected), &totals).await
     }
 
     /// Sets the replica count of one name's older versions, parts and trash items.
     ///
-    /// If `copies` is `None`, they inherit the count. `expected` is the resulting count, if it is known.
+    /// If `copies` is `None`, they inherit the count. `expected` is the resulting count, if it is
+    /// known.
     pub async fn apply_replication(
         &self,
         name: &FileName,
@@ -227,7 +264,9 @@ impl Tree {
     ) -> Result<AppliedReplication, ClientError> {
         // Skip displaced bytes, which follow their file's replica count.
         let mut listing = self.references(names).only(|kind| kind != ReferenceKind::Displaced);
-        let references = stream::try_unfold(&mut listing, async |listing| Ok(listing.next().await?.zip(Some(listing))));
+        let references = stream::try_unfold(&mut listing, async |listing| {
+            Ok(listing.next().await?.zip(Some(listing)))
+        });
 
         let set_copies = async |item: ListedReference| {
             let kind = item.reference.role.kind();

@@ -1,7 +1,7 @@
 //! Takes files and directories out of the trash.
 //!
-//! A tree is restored by operation, not by name. Otherwise files would come back that were deleted on purpose long before,
-//! such as the journal of a database, which would roll a transaction back.
+//! A tree is restored by operation, not by name. Otherwise files would come back that were deleted
+//! on purpose long before, such as the journal of a database, which would roll a transaction back.
 
 mod trash;
 
@@ -42,7 +42,8 @@ pub enum RestoreScope {
     Since(Duration),
     /// All deletions, replacements and overwrites that are at most this old.
     ///
-    /// Each affected name gets its earlier contents back, and its current contents go to the trash. Names that were created since then stay.
+    /// Each affected name gets its earlier contents back, and its current contents go to the trash.
+    /// Names that were created since then stay.
     AsOf(Duration),
 }
 
@@ -81,15 +82,24 @@ pub struct EarlierOperation {
 impl Tree {
     /// Restores the file that was last deleted, replaced or overwritten at `name`, as `to`.
     ///
-    /// A removed file keeps its inode, and an overwritten version becomes a new file. `replace` must be [`Replace::Never`] or [`Replace::Any`]. To restore an earlier version, copy its revision.
+    /// A removed file keeps its inode, and an overwritten version becomes a new file. `replace`
+    /// must be [`Replace::Never`] or [`Replace::Any`]. To restore an earlier version, copy its
+    /// revision.
     ///
     /// # Errors
     /// No file with this name can be restored, or `to` exists and must not be replaced.
-    pub async fn restore(&self, name: &FileName, to: FileName, replace: Replace) -> Result<FileInfo, ClientError> {
+    pub async fn restore(
+        &self,
+        name: &FileName,
+        to: FileName,
+        replace: Replace,
+    ) -> Result<FileInfo, ClientError> {
         let mut trash = TrashListing::new(self, name.into(), true);
         let (file, reason) = loop {
             match trash.next().await? {
-                Some(DeletedFile { entry: ListEntry::File(file), reason, .. }) => break (file, reason),
+                Some(DeletedFile { entry: ListEntry::File(file), reason, .. }) => {
+                    break (file, reason);
+                }
                 Some(_) => {}
                 None => match Box::pin(self.older_version(name)).await? {
                     Some(file) => break (file, RemovalReason::Replaced),
@@ -107,7 +117,12 @@ impl Tree {
     /// Links an inode at `to`, or copies a revision there.
     ///
     /// `replace` must be [`Replace::Never`] or [`Replace::Any`].
-    pub async fn restore_id(&self, id: FileTarget, to: FileName, replace: Replace) -> Result<ListEntry, ClientError> {
+    pub async fn restore_id(
+        &self,
+        id: FileTarget,
+        to: FileName,
+        replace: Replace,
+    ) -> Result<ListEntry, ClientError> {
         if let FileTarget::Inode(inode) = id {
             match self.link(inode, to.clone(), replace == Replace::Any).await {
                 // Fall back to a copy, because a bucket with versioning accepts only new versions.
@@ -130,7 +145,9 @@ impl Tree {
         if reason != RemovalReason::Overwritten {
             match self.link(file.inode, to.clone(), replace == Replace::Any).await {
                 Ok(ListEntry::File(linked_file)) => return Ok(linked_file),
-                Ok(ListEntry::Directory(_)) => return Err(ClientError::InvalidReply("a restored file is a directory")),
+                Ok(ListEntry::Directory(_)) => {
+                    return Err(ClientError::InvalidReply("a restored file is a directory"));
+                }
                 // Fall back to a copy, because a bucket with versioning does not allow links.
                 Err(error) if error.bucket_refusal() == Some(&BucketRefusal::Sealed) => {}
                 Err(error) => return Err(error),
@@ -142,7 +159,8 @@ impl Tree {
 
     /// Restores `file` over the current file, if that was written within `age` before `start`.
     ///
-    /// An older current file must have been renamed into place and may exist nowhere else, so it keeps the name. `latest_item` is the number of the name's last trash item before this call.
+    /// An older current file must have been renamed into place and may exist nowhere else, so it
+    /// keeps the name. `latest_item` is the number of the name's last trash item before this call.
     async fn replace_newer(
         &self,
         file: &FileInfo,
@@ -154,13 +172,17 @@ impl Tree {
         let name = file.name.clone();
         self.bring_back(file, reason, name.clone(), Replace::Any).await?;
 
-        // Only the trash reports when a file was written. So check the replaced file there, and undo the replacement if it is too old.
+        // Only the trash reports when a file was written. So check the replaced file there, and
+        // undo the replacement if it is too old.
         let item = TrashListing::new(self, (&name).into(), true).next().await?;
-        if let Some(DeletedFile { entry: ListEntry::File(replaced_file), number, written_ms, .. }) = item
+        if let Some(DeletedFile {
+            entry: ListEntry::File(replaced_file), number, written_ms, ..
+        }) = item
             && number > latest_item
             && written_ms.is_some_and(|ms| Duration::from_millis(ms) > age + start.elapsed())
         {
-            self.bring_back(&replaced_file, RemovalReason::Replaced, name.clone(), Replace::Any).await?;
+            self.bring_back(&replaced_file, RemovalReason::Replaced, name.clone(), Replace::Any)
+                .await?;
             return Err(ClientError::NameExists { name });
         }
         Ok(())
@@ -186,25 +208,34 @@ impl Tree {
 
         // Skip the current version, and the delete markers, which have no digests.
         let version = page.items.into_iter().skip(1).find_map(|item| match item {
-            KeyItem::One(object) if object.key == key && object.digests.is_some() => Some(object.version),
+            KeyItem::One(object) if object.key == key && object.digests.is_some() => {
+                Some(object.version)
+            }
             _ => None,
         });
         let Some(version) = version else { return Ok(None) };
 
         let key = ObjectKey { bucket, name: FileName::new(key)?, is_directory: false };
-        let request = OpenObject { key, version: Some(version), parts: PartRange::default(), locates: false };
+        let request =
+            OpenObject { key, version: Some(version), parts: PartRange::default(), locates: false };
         Ok(Objects(&self.client).open(&request).await?.file)
     }
 
     /// Gives a trashed directory its name back, and returns its inode.
     ///
-    /// Creates a new directory instead if snapshots contain the old one and their root has moved since.
+    /// Creates a new directory instead if snapshots contain the old one and their root has moved
+    /// since.
     async fn link_directory(&self, directory: &DirectoryInfo) -> Result<InodeId, ClientError> {
         match self.link(directory.inode, directory.name.clone(), false).await {
             Err(ClientError::Refused(Refusal::CrossesMark)) => {
-                let substitute = self.make_directory(directory.name.clone(), directory.attributes).await?;
-                self.set_extended(FileTarget::Inode(substitute.inode), &substitute.extended, &directory.extended)
-                    .await?;
+                let substitute =
+                    self.make_directory(directory.name.clone(), directory.attributes).await?;
+                self.set_extended(
+                    FileTarget::Inode(substitute.inode),
+                    &substitute.extended,
+                    &directory.extended,
+                )
+                .await?;
                 Ok(substitute.inode)
             }
             result => result.map(|entry| entry.inode()),
@@ -235,14 +266,20 @@ impl Tree {
 
     /// Undoes deletions of files and directories whose names begin with `prefix`.
     ///
-    /// They keep their inodes, attributes and hard links. Names that are in use again stay as they are. `on_failure` is called for each file or directory that could not be restored.
+    /// They keep their inodes, attributes and hard links. Names that are in use again stay as they
+    /// are. `on_failure` is called for each file or directory that could not be restored.
     pub async fn restore_all(
         &self,
         prefix: impl Into<NameBytes>,
         scope: RestoreScope,
         on_failure: impl FnMut(&ListEntry, &ClientError),
     ) -> Restoration {
-        let mut run = RestoreRun { tree: self, report: Restoration::default(), directories: Vec::new(), on_failure };
+        let mut run = RestoreRun {
+            tree: self,
+            report: Restoration::default(),
+            directories: Vec::new(),
+            on_failure,
+        };
         if let Err(error) = run.restore(&prefix.into(), scope).await {
             run.report.stopped.get_or_insert(error);
         }
@@ -262,7 +299,11 @@ struct TrashListing<'a> {
 
 impl<'a> TrashListing<'a> {
     fn new(tree: &'a Tree, prefix: NameBytes, whole_name: bool) -> TrashListing<'a> {
-        let limit = if whole_name { NAME_PAGE_ITEMS } else { u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX) };
+        let limit = if whole_name {
+            NAME_PAGE_ITEMS
+        } else {
+            u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX)
+        };
         TrashListing {
             tree,
             request: Some(ListDeleted { prefix, whole_name, after: None, limit }),
@@ -291,7 +332,9 @@ impl<'a> TrashListing<'a> {
             self.requested_at = Instant::now();
             let page = self.tree.list_deleted_page(&request).await?;
             if page.next.is_some() && page.next <= request.after {
-                return Err(ClientError::InvalidReply("a page of deleted files does not follow the previous one"));
+                return Err(ClientError::InvalidReply(
+                    "a page of deleted files does not follow the previous one",
+                ));
             }
             self.request = page.next.map(|next| ListDeleted { after: Some(next), ..request });
             self.page = page.files.into();
@@ -343,7 +386,9 @@ impl Selection {
         let mut operations = BTreeMap::new();
         let mut first_number = None::<u64>;
 
-        while let Some(DeletedFile { operation, number, removed_ms, .. }) = trash.next_in(scope).await? {
+        while let Some(DeletedFile { operation, number, removed_ms, .. }) =
+            trash.next_in(scope).await?
+        {
             let age = Duration::from_millis(removed_ms);
             if let RestoreScope::Since(age_max) | RestoreScope::AsOf(age_max) = scope
                 && age <= age_max + trash.aging_since(start)
@@ -367,7 +412,9 @@ impl Selection {
         let mut latest_first = tallies.into_iter();
 
         let selection = match scope {
-            RestoreScope::LastOperation => latest_first.next().map(|tally| Selection::Operation(tally.id)),
+            RestoreScope::LastOperation => {
+                latest_first.next().map(|tally| Selection::Operation(tally.id))
+            }
             RestoreScope::Since(_) => first_number.map(Selection::From),
             RestoreScope::AsOf(_) => return Ok((first_number.map(Selection::From), Vec::new())),
         };
@@ -393,12 +440,17 @@ struct RestoreRun<'a, F> {
 
 impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
     /// Lists the trash twice: first to select the deletions, and then to undo them.
-    async fn restore(&mut self, prefix: &NameBytes, scope: RestoreScope) -> Result<(), ClientError> {
+    async fn restore(
+        &mut self,
+        prefix: &NameBytes,
+        scope: RestoreScope,
+    ) -> Result<(), ClientError> {
         let tree = self.tree;
         let start = Instant::now();
         let list = || TrashListing::new(tree, prefix.clone(), false);
 
-        // Find the leader first. That can take seconds, which would skew the ages in the reply to the first listing.
+        // Find the leader first. That can take seconds, which would skew the ages in the reply to
+        // the first listing.
         tree.client.leader.time().await?;
         let (selection, earlier) = Selection::find(list(), scope, start).await?;
         self.report.earlier = earlier;
@@ -427,15 +479,18 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
 
             let latest_item = item.number;
             if let RestoreScope::AsOf(age) = scope {
-                // Take the name's oldest trash item after that time: it holds the contents that the name had then.
-                while let Some(older_item) =
-                    trash.next_if(|next| selection.has(next) && next.entry.text() == item.entry.text()).await?
+                // Take the name's oldest trash item after that time: it holds the contents that the
+                // name had then.
+                while let Some(older_item) = trash
+                    .next_if(|next| selection.has(next) && next.entry.text() == item.entry.text())
+                    .await?
                 {
                     item = older_item;
                 }
 
-                let is_too_new =
-                    item.written_ms.is_some_and(|ms| Duration::from_millis(ms) < age + trash.aging_since(start));
+                let is_too_new = item
+                    .written_ms
+                    .is_some_and(|ms| Duration::from_millis(ms) < age + trash.aging_since(start));
                 if is_too_new {
                     self.report.newer += 1;
                     continue;
@@ -452,9 +507,18 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
                     let file = file.clone();
                     in_flight.push(async move {
                         let result = if let RestoreScope::AsOf(age) = scope {
-                            Box::pin(tree.replace_newer(&file, item.reason, latest_item, start, age)).await
+                            Box::pin(tree.replace_newer(
+                                &file,
+                                item.reason,
+                                latest_item,
+                                start,
+                                age,
+                            ))
+                            .await
                         } else {
-                            tree.bring_back(&file, item.reason, file.name.clone(), Replace::Never).await.map(drop)
+                            tree.bring_back(&file, item.reason, file.name.clone(), Replace::Never)
+                                .await
+                                .map(drop)
                         };
                         (item.entry, result)
                     });
@@ -472,7 +536,11 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
             self.count(&entry, result.map(|()| true));
         }
 
-        if self.report.stopped.is_some() { Ok(()) } else { tree.set_directory_times(&self.directories).await }
+        if self.report.stopped.is_some() {
+            Ok(())
+        } else {
+            tree.set_directory_times(&self.directories).await
+        }
     }
 
     /// Restores a directory.
@@ -484,9 +552,14 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
         let inode = match tree.link_directory(directory).await {
             Ok(inode) => inode,
             Err(error) if is_name_in_use(&error) => match tree.find(name.clone()).await? {
-                Some(ListEntry::Directory(current_directory)) if current_directory.is_kept => return Ok(false),
-                // The directory exists only because it has entries, perhaps restored ones. Make it permanent.
-                Some(ListEntry::Directory(_)) => tree.make_directory(name.clone(), directory.attributes).await?.inode,
+                Some(ListEntry::Directory(current_directory)) if current_directory.is_kept => {
+                    return Ok(false);
+                }
+                // The directory exists only because it has entries, perhaps restored ones. Make it
+                // permanent.
+                Some(ListEntry::Directory(_)) => {
+                    tree.make_directory(name.clone(), directory.attributes).await?.inode
+                }
                 _ => return Err(error),
             },
             Err(error) => return Err(error),

@@ -1,8 +1,11 @@
 //! Rolls a directory back to a snapshot.
 //!
-//! A rollback visits only the names that differ, and transfers no file contents. Each step compares one name's *past* entry, in the snapshot, with its *live* entry, so an interrupted run can be repeated.
+//! A rollback visits only the names that differ, and transfers no file contents. Each step compares
+//! one name's *past* entry, in the snapshot, with its *live* entry, so an interrupted run can be
+//! repeated.
 //!
-//! Directories with grants, a quota or snapshots of their own stay where they are, unless the rollback undoes a mirror's round.
+//! Directories with grants, a quota or snapshots of their own stay where they are, unless the
+//! rollback undoes a mirror's round.
 
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::snapshot::Snapshots;
@@ -15,9 +18,9 @@ use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::count;
 use dfs_core::wire::metadata::{
-    AttributeChange, Commit, CommitTarget, Difference, DifferenceKind, DirectoryInfo, Expect, FileAttributes, FileInfo,
-    FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName, SNAPSHOTS_DIRECTORY, SetMirroredFacts,
-    SnapshotRefusal,
+    AttributeChange, Commit, CommitTarget, Difference, DifferenceKind, DirectoryInfo, Expect,
+    FileAttributes, FileInfo, FileMode, FileTarget, FileType, ListEntry, ListLevel, MoveName,
+    SNAPSHOTS_DIRECTORY, SetMirroredFacts, SnapshotRefusal,
 };
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,7 +78,9 @@ impl Rollback {
         let failed_names = self.failed.len() as u64;
 
         match self.failed.pop_first() {
-            Some((first_name, cause)) => Err(IncompleteRollback { failed_names, first_name, cause: Box::new(cause) }),
+            Some((first_name, cause)) => {
+                Err(IncompleteRollback { failed_names, first_name, cause: Box::new(cause) })
+            }
             None => Ok(()),
         }
     }
@@ -86,7 +91,10 @@ impl Snapshots {
     ///
     /// # Errors
     /// The snapshot does not exist, or does not contain the requested part.
-    pub async fn plan_rollback(&self, request: &RollbackRequest) -> Result<Vec<Difference>, ClientError> {
+    pub async fn plan_rollback(
+        &self,
+        request: &RollbackRequest,
+    ) -> Result<Vec<Difference>, ClientError> {
         let mut differences = self.diff(&request.snapshot, None).await?;
         let Some(part) = &request.part else { return Ok(differences) };
         let part = part.as_bytes();
@@ -96,9 +104,11 @@ impl Snapshots {
         differences.sort();
         differences.dedup();
 
-        // Also keep differences above the part, because a directory there may have been moved or replaced.
+        // Also keep differences above the part, because a directory there may have been moved or
+        // replaced.
         let is_inside = |name: &NameBytes| relative_to(name.without_slash(), part).is_some();
-        let affects_part = |name: &NameBytes| is_inside(name) || relative_to(part, name.without_slash()).is_some();
+        let affects_part =
+            |name: &NameBytes| is_inside(name) || relative_to(part, name.without_slash()).is_some();
         differences.retain(|Difference { name, kind, .. }| match kind {
             DifferenceKind::Renamed(old_name) => affects_part(old_name) || affects_part(name),
             DifferenceKind::Modified => is_inside(name),
@@ -110,7 +120,8 @@ impl Snapshots {
 
     /// Adds a difference for each hard link that a modified file has in `part`.
     ///
-    /// A diff lists only one name of each file, which can be outside of the part. `past_path` is the part's full path in the snapshot.
+    /// A diff lists only one name of each file, which can be outside of the part. `past_path` is
+    /// the part's full path in the snapshot.
     async fn add_modified_links(
         &self,
         differences: &mut Vec<Difference>,
@@ -126,8 +137,15 @@ impl Snapshots {
             let ListEntry::File(file) = entry else { return };
             let inode = file.inode.original();
             if file.links > 1 && modified_inodes.contains(&inode) {
-                let name = join(part, relative_to(file.name.as_bytes(), past_path.as_bytes()).unwrap_or_default());
-                differences.push(Difference { name: name[..].into(), kind: DifferenceKind::Modified, inode });
+                let name = join(
+                    part,
+                    relative_to(file.name.as_bytes(), past_path.as_bytes()).unwrap_or_default(),
+                );
+                differences.push(Difference {
+                    name: name[..].into(),
+                    kind: DifferenceKind::Modified,
+                    inode,
+                });
             }
         };
 
@@ -144,8 +162,13 @@ impl Snapshots {
     /// Restores a snapshot or a part of it. Calls `progress` for each name.
     ///
     /// # Errors
-    /// The snapshot or the part does not exist, `to` exists, or the cluster does not respond. A refused change does not stop the others.
-    pub async fn roll_back(&self, request: &RollbackRequest, progress: &impl Fn()) -> Result<Rollback, ClientError> {
+    /// The snapshot or the part does not exist, `to` exists, or the cluster does not respond. A
+    /// refused change does not stop the others.
+    pub async fn roll_back(
+        &self,
+        request: &RollbackRequest,
+        progress: &impl Fn(),
+    ) -> Result<Rollback, ClientError> {
         let part = request.part.as_ref().map_or(&[][..], FileName::as_bytes);
         let live_root = match &request.to {
             Some(destination) => destination.as_bytes().to_vec(),
@@ -169,7 +192,8 @@ impl Snapshots {
             // Copy the root with everything below it.
             PendingNames::from([(Vec::new(), true)])
         } else {
-            // Move renamed directories back first, so that their entries need not be restored one by one.
+            // Move renamed directories back first, so that their entries need not be restored one
+            // by one.
             let mut differences = self.plan_rollback(request).await?;
             for _ in 0..MOVE_ROUNDS_MAX {
                 if !run.move_back(&differences, part).await? {
@@ -195,13 +219,18 @@ impl Snapshots {
 
     /// Returns the full path of the requested snapshot, or of the requested part in it.
     fn past_name(&self, request: &RollbackRequest) -> Vec<u8> {
-        let snapshot = join(&join(self.prefix(), SNAPSHOTS_DIRECTORY.as_bytes()), request.snapshot.as_bytes());
+        let snapshot =
+            join(&join(self.prefix(), SNAPSHOTS_DIRECTORY.as_bytes()), request.snapshot.as_bytes());
         join(&snapshot, request.part.as_ref().map_or(&[], FileName::as_bytes))
     }
 }
 
 fn inodes_of(differences: &[Difference], kind: &DifferenceKind) -> BTreeSet<InodeId> {
-    differences.iter().filter(|difference| difference.kind == *kind).map(|difference| difference.inode).collect()
+    differences
+        .iter()
+        .filter(|difference| difference.kind == *kind)
+        .map(|difference| difference.inode)
+        .collect()
 }
 
 /// Joins two paths with a slash. Either may be empty.
@@ -270,15 +299,25 @@ impl RollbackRun {
 
     async fn find_live(&self, name: &[u8]) -> Result<Option<ListEntry>, ClientError> {
         let path = join(&self.live_root, name);
-        let target = if path.is_empty() { FileTarget::Inode(InodeId::ROOT) } else { FileName::new(path)?.into() };
+        let target = if path.is_empty() {
+            FileTarget::Inode(InodeId::ROOT)
+        } else {
+            FileName::new(path)?.into()
+        };
         self.tree.find(target).await
     }
 
     /// Checks that the snapshot or part to copy exists, and that `destination` does not.
-    async fn check_copy(&self, request: &RollbackRequest, destination: &FileName) -> Result<(), ClientError> {
+    async fn check_copy(
+        &self,
+        request: &RollbackRequest,
+        destination: &FileName,
+    ) -> Result<(), ClientError> {
         if self.find_past(b"").await?.is_none() {
             return Err(match request.part {
-                Some(_) => ClientError::NotFound { target: FileName::new(self.past_root.clone())?.into() },
+                Some(_) => {
+                    ClientError::NotFound { target: FileName::new(self.past_root.clone())?.into() }
+                }
                 None => ClientError::Refused(SnapshotRefusal::NoSuchSnapshot.into()),
             });
         }
@@ -290,7 +329,11 @@ impl RollbackRun {
     }
 
     /// Gives renamed directories their old names, if these are free. Returns true if any moved.
-    async fn move_back(&self, differences: &[Difference], part: &[u8]) -> Result<bool, ClientError> {
+    async fn move_back(
+        &self,
+        differences: &[Difference],
+        part: &[u8],
+    ) -> Result<bool, ClientError> {
         let mut has_moved = false;
 
         // Move children before their parents, so that the remaining paths stay valid.
@@ -304,7 +347,12 @@ impl RollbackRun {
 
             let from = FileName::new(join(&self.live_root, from))?;
             let to = FileName::new(join(&self.live_root, to))?;
-            let request = MoveName { from: from.into(), to: to.into(), replaces: false, expected: Some(*inode) };
+            let request = MoveName {
+                from: from.into(),
+                to: to.into(),
+                replaces: false,
+                expected: Some(*inode),
+            };
             match self.tree.rename(request).await {
                 Ok(_) => has_moved = true,
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
@@ -320,7 +368,8 @@ impl RollbackRun {
         let mut names = PendingNames::new();
 
         for Difference { name, kind, .. } in differences {
-            let old_name = if let DifferenceKind::Renamed(old_name) = kind { Some(old_name) } else { None };
+            let old_name =
+                if let DifferenceKind::Renamed(old_name) = kind { Some(old_name) } else { None };
             for path in old_name.into_iter().chain([name]) {
                 if let Some(name) = relative_to(path.without_slash(), part) {
                     // A rename affects everything below both of its names.
@@ -338,7 +387,8 @@ impl RollbackRun {
 
     /// Adds the parent of `name`, because restoring an entry changes the parent's mtime.
     ///
-    /// An exact run adds all ancestors, because they can vanish with their last entry and be created again.
+    /// An exact run adds all ancestors, because they can vanish with their last entry and be
+    /// created again.
     fn add_ancestors(&self, names: &mut PendingNames, name: &[u8]) {
         let slashes = (0..name.len()).rev().filter(|index| name[*index] == b'/');
         for end in slashes.chain([0]) {
@@ -350,13 +400,19 @@ impl RollbackRun {
     }
 
     /// Restores `names`, and then the attributes of the directories among them.
-    async fn restore(&mut self, mut names: PendingNames, progress: &impl Fn()) -> Result<(), ClientError> {
-        // Retry the names that exceeded a quota while their number falls: a file may fit only after later names were removed.
+    async fn restore(
+        &mut self,
+        mut names: PendingNames,
+        progress: &impl Fn(),
+    ) -> Result<(), ClientError> {
+        // Retry the names that exceeded a quota while their number falls: a file may fit only after
+        // later names were removed.
         let mut previous_failures = usize::MAX;
         loop {
             self.restore_in_order(names, progress).await?;
 
-            let quota_failures = self.report.failed.iter().filter(|(_, error)| error.kind() == ErrorKind::Quota);
+            let quota_failures =
+                self.report.failed.iter().filter(|(_, error)| error.kind() == ErrorKind::Quota);
             names = quota_failures.map(|(name, _)| (name.to_vec(), true)).collect();
             if names.is_empty() || names.len() >= previous_failures {
                 break;
@@ -366,7 +422,8 @@ impl RollbackRun {
             self.report.failed.retain(|_, error| error.kind() != ErrorKind::Quota);
         }
 
-        // Set the attributes of directories last, because restoring their entries has changed their mtimes.
+        // Set the attributes of directories last, because restoring their entries has changed their
+        // mtimes.
         for (name, past) in std::mem::take(&mut self.directories).into_iter().rev() {
             let result = match self.find_live(&name).await {
                 Ok(Some(live @ ListEntry::Directory(_))) => {
@@ -382,10 +439,15 @@ impl RollbackRun {
     }
 
     /// Restores names in sorted batches, so each directory comes before its entries.
-    async fn restore_in_order(&mut self, mut names: PendingNames, progress: &impl Fn()) -> Result<(), ClientError> {
+    async fn restore_in_order(
+        &mut self,
+        mut names: PendingNames,
+        progress: &impl Fn(),
+    ) -> Result<(), ClientError> {
         while !names.is_empty() {
             // Look up the whole batch concurrently.
-            let batch: Vec<_> = std::iter::from_fn(|| names.pop_first()).take(CHANGES_IN_FLIGHT_MAX).collect();
+            let batch: Vec<_> =
+                std::iter::from_fn(|| names.pop_first()).take(CHANGES_IN_FLIGHT_MAX).collect();
             let look_up = async |(name, _): &(Vec<u8>, bool)| tokio::try_join!(biased; self.find_past(name), self.find_live(name));
             let lookups = join_all(Vec::from_iter(batch.iter().map(look_up))).await;
 
@@ -406,7 +468,8 @@ impl RollbackRun {
             }
 
             // Restore the collected files concurrently.
-            let restores: Vec<_> = file_steps.into_iter().map(|step| self.restore_file(step)).collect();
+            let restores: Vec<_> =
+                file_steps.into_iter().map(|step| self.restore_file(step)).collect();
             let results = join_all(restores).await;
             for (name, result) in file_names.iter().zip(results) {
                 if self.record(name, result)?.is_some_and(|file| file.is_changed) {
@@ -450,7 +513,8 @@ impl RollbackRun {
             }
             Some(ListEntry::File(past)) => {
                 let live = if let Some(ListEntry::File(file)) = live { Some(file) } else { None };
-                let step = FileStep { name: FileName::new(join(&self.live_root, name))?, past, live };
+                let step =
+                    FileStep { name: FileName::new(join(&self.live_root, name))?, past, live };
                 if step.past.links == 1 {
                     return Ok(Some(step));
                 }
@@ -466,7 +530,12 @@ impl RollbackRun {
     }
 
     /// Adds the entries of the directory `name` below `root` to `pending`.
-    async fn add_entries(&self, pending: &mut PendingNames, root: &[u8], name: &[u8]) -> Result<(), ClientError> {
+    async fn add_entries(
+        &self,
+        pending: &mut PendingNames,
+        root: &[u8],
+        name: &[u8],
+    ) -> Result<(), ClientError> {
         for entry in self.entries(&join(root, name)).await? {
             pending.insert(join(name, base_of(&entry)), true);
         }
@@ -476,9 +545,15 @@ impl RollbackRun {
     /// Returns the value of `result`, or records its error for `name` and returns `None`.
     ///
     /// Fails only with an error that would also stop the other names.
-    fn record<T>(&mut self, name: &[u8], result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    fn record<T>(
+        &mut self,
+        name: &[u8],
+        result: Result<T, ClientError>,
+    ) -> Result<Option<T>, ClientError> {
         match result {
-            Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage) => Err(error),
+            Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Storage) => {
+                Err(error)
+            }
             Err(error) => {
                 self.report.failed.insert(name.into(), error);
                 Ok(None)
@@ -495,7 +570,8 @@ impl RollbackRun {
         live: Option<ListEntry>,
     ) -> Result<(), ClientError> {
         let path = join(&self.live_root, name);
-        let is_permanent = matches!(live, Some(ListEntry::Directory(DirectoryInfo { is_kept: true, .. })));
+        let is_permanent =
+            matches!(live, Some(ListEntry::Directory(DirectoryInfo { is_kept: true, .. })));
         if path.is_empty() || is_permanent {
             return Ok(());
         }
@@ -505,7 +581,11 @@ impl RollbackRun {
 
     /// Lists all entries of the directory with this full path.
     async fn entries(&self, directory: &[u8]) -> Result<Vec<ListEntry>, ClientError> {
-        let prefix = if directory.is_empty() { NameBytes::default() } else { NameBytes::concat(&[directory, b"/"]) };
+        let prefix = if directory.is_empty() {
+            NameBytes::default()
+        } else {
+            NameBytes::concat(&[directory, b"/"])
+        };
         let mut request = ListLevel { start: InodeId::ROOT, prefix, after: None, limit: u32::MAX };
         let mut entries = Vec::new();
 
@@ -550,11 +630,16 @@ impl RollbackRun {
 
     /// Restores one name of a file with hard links. Returns true if anything changed.
     async fn restore_link(&mut self, name: &[u8], mut step: FileStep) -> Result<bool, ClientError> {
-        // Link to the inode that another name of the file was restored to, or else to the original inode if it may be reused.
+        // Link to the inode that another name of the file was restored to, or else to the original
+        // inode if it may be reused.
         let original = step.past.inode.original();
         let restored_inode = self.restored_links.get(&original).copied();
         let may_reuse_original = !self.is_copy && !self.shared_inodes.contains(&original);
-        let link_target = if restored_inode.is_none() && may_reuse_original { Some(original) } else { restored_inode };
+        let link_target = if restored_inode.is_none() && may_reuse_original {
+            Some(original)
+        } else {
+            restored_inode
+        };
 
         let mut has_new_link = false;
         if let Some(inode) = link_target
@@ -566,8 +651,11 @@ impl RollbackRun {
                     has_new_link = true;
                 }
                 Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
-                // A grant made after the snapshot can forbid the link. Record the failure; the name gets a separate file.
-                Err(error @ ClientError::Refused(Refusal::CrossesMark)) if restored_inode.is_some() => {
+                // A grant made after the snapshot can forbid the link. Record the failure; the name
+                // gets a separate file.
+                Err(error @ ClientError::Refused(Refusal::CrossesMark))
+                    if restored_inode.is_some() =>
+                {
                     self.record(name, Err::<(), _>(error))?;
                 }
                 // Continue without the link: the inode has expired, or has left the directory.
@@ -593,7 +681,9 @@ impl RollbackRun {
 
         let reused_file = match live {
             Some(live) if is_up_to_date => Some(live),
-            Some(live) if live.attributes.file_type == FileType::Regular => self.rewrite(&name, &live, &past).await?,
+            Some(live) if live.attributes.file_type == FileType::Regular => {
+                self.rewrite(&name, &live, &past).await?
+            }
             _ => None,
         };
         let file = match reused_file {
@@ -602,21 +692,24 @@ impl RollbackRun {
         };
 
         let inode = file.inode;
-        let has_new_attributes = self.restore_attributes(&ListEntry::File(file), &ListEntry::File(past)).await?;
+        let has_new_attributes =
+            self.restore_attributes(&ListEntry::File(file), &ListEntry::File(past)).await?;
         Ok(RestoredFile { inode, is_changed: has_new_attributes || !is_up_to_date })
     }
 
     /// Returns true if `past` may be restored into the inode of `live`.
     fn may_reuse(&self, live: &FileInfo, past: &FileInfo) -> bool {
         // Do not change an inode that may have other names outside of the rollback.
-        let owns_all_links = live.links == 1 || (past.links > 1 && !self.shared_inodes.contains(&live.inode));
+        let owns_all_links =
+            live.links == 1 || (past.links > 1 && !self.shared_inodes.contains(&live.inode));
         if !owns_all_links || live.attributes.file_type != past.attributes.file_type {
             return false;
         }
 
         let is_original = live.inode == past.inode.original();
-        let is_equal_copy =
-            past.links == 1 && has_same_bytes(live, past) && !self.unlinked_inodes.contains(&live.inode);
+        let is_equal_copy = past.links == 1
+            && has_same_bytes(live, past)
+            && !self.unlinked_inodes.contains(&live.inode);
         is_original || is_equal_copy
     }
 
@@ -627,21 +720,27 @@ impl RollbackRun {
         live: &FileInfo,
         past: &FileInfo,
     ) -> Result<Option<FileInfo>, ClientError> {
-        let writer =
-            FileWriter::new(&self.tree.client).in_operation(self.tree.operation()).in_session(self.tree.session);
+        let writer = FileWriter::new(&self.tree.client)
+            .in_operation(self.tree.operation())
+            .in_session(self.tree.session);
         let mut change = Rewrite { source: past, name, inode: live.inode };
 
         match Box::pin(writer.write(&mut change)).await {
             Ok(outcome) => Ok(Some(outcome.file)),
             // With hard links, do not fall back to a new file: it would have only one of the names.
             Err(error) if error.kind() == ErrorKind::Unavailable || live.links > 1 => Err(error),
-            // Fall back to a new file. A bucket with versioning, for example, refuses changes in place.
+            // Fall back to a new file. A bucket with versioning, for example, refuses changes in
+            // place.
             Err(_) => Ok(None),
         }
     }
 
     /// Restores times, mode, owner and extended attributes. Returns true if any were set.
-    async fn restore_attributes(&self, live: &ListEntry, past: &ListEntry) -> Result<bool, ClientError> {
+    async fn restore_attributes(
+        &self,
+        live: &ListEntry,
+        past: &ListEntry,
+    ) -> Result<bool, ClientError> {
         if self.is_exact()
             && let Some(revision) = past.in_snapshot()
         {
@@ -651,26 +750,43 @@ impl RollbackRun {
                 attributes: past.attributes(),
                 extended: past.extended().clone(),
                 digests,
-                is_kept: !matches!(past, ListEntry::Directory(DirectoryInfo { is_kept: false, .. })),
+                is_kept: !matches!(
+                    past,
+                    ListEntry::Directory(DirectoryInfo { is_kept: false, .. })
+                ),
             };
             self.tree.set_mirrored_facts(request).await?;
             return Ok(true);
         }
 
-        // A mode cannot be removed. If one was added after the snapshot, set the default that a mount showed before.
+        // A mode cannot be removed. If one was added after the snapshot, set the default that a
+        // mount showed before.
         let FileAttributes { modified, accessed, mut mode, owner, .. } = past.attributes();
         if mode.is_none() && live.attributes().mode.is_some() {
-            mode = Some(FileMode::from(if is_directory(past) { DEFAULT_DIRECTORY_MODE } else { DEFAULT_FILE_MODE }));
+            mode = Some(FileMode::from(if is_directory(past) {
+                DEFAULT_DIRECTORY_MODE
+            } else {
+                DEFAULT_FILE_MODE
+            }));
         }
-        let change = AttributeChange { modified: Some(modified), accessed, mode, owner, clears_set_id: false };
+        let change = AttributeChange {
+            modified: Some(modified),
+            accessed,
+            mode,
+            owner,
+            clears_set_id: false,
+        };
 
-        // Set the mode even if only extended attributes differ: when an ACL is removed, its mask replaces the group bits of the stored mode.
-        let differs = change.apply(live.attributes()) != live.attributes() || live.extended() != past.extended();
+        // Set the mode even if only extended attributes differ: when an ACL is removed, its mask
+        // replaces the group bits of the stored mode.
+        let differs = change.apply(live.attributes()) != live.attributes()
+            || live.extended() != past.extended();
         if !differs {
             return Ok(false);
         }
 
-        // Set the mode before the extended attributes: the mode changes the ACL, and restoring the ACL then sets the mode again.
+        // Set the mode before the extended attributes: the mode changes the ACL, and restoring the
+        // ACL then sets the mode again.
         let target = FileTarget::Inode(live.inode());
         let entry = self.tree.set_attributes(target.clone(), change, None).await?;
         self.tree.set_extended(target, entry.extended(), past.extended()).await?;
@@ -689,7 +805,8 @@ fn is_directory(entry: &ListEntry) -> bool {
 }
 
 fn base_of(entry: &ListEntry) -> &[u8] {
-    let (ListEntry::File(FileInfo { name, .. }) | ListEntry::Directory(DirectoryInfo { name, .. })) = entry;
+    let (ListEntry::File(FileInfo { name, .. }) | ListEntry::Directory(DirectoryInfo { name, .. })) =
+        entry;
     name.base()
 }
 

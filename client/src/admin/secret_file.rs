@@ -13,7 +13,9 @@ pub fn encode(secret: &KeySecret) -> String {
 pub fn decode(text: &str) -> Option<KeySecret> {
     let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
     let digits: [u32; 64] = digits.try_into().ok()?;
-    Some(KeySecret(std::array::from_fn(|index| (digits[2 * index] * 16 + digits[2 * index + 1]) as u8)))
+    Some(KeySecret(std::array::from_fn(|index| {
+        (digits[2 * index] * 16 + digits[2 * index + 1]) as u8
+    })))
 }
 
 #[cfg(test)]

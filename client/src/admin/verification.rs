@@ -1,6 +1,8 @@
 //! Checks every replica of every chunk of files and other [references](ReferenceKind).
 //!
-//! The client asks the metadata leader which storage nodes have replicas, and asks each node to read them from its disk. No chunk data is transferred. The nodes report damaged and missing replicas to the metadata leader, and repair replaces them.
+//! The client asks the metadata leader which storage nodes have replicas, and asks each node to
+//! read them from its disk. No chunk data is transferred. The nodes report damaged and missing
+//! replicas to the metadata leader, and repair replaces them.
 //!
 //! Files that are deleted or replaced meanwhile are verified too, as long as they can be restored.
 
@@ -19,8 +21,8 @@ use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::chunk::{CheckCopies, RecordedCopy};
 use dfs_core::wire::metadata::{
-    Extent, FileInfo, GroupHolder, GroupLocations, GroupPage, KeptBlob, ListedReference, ReferenceKind, ReferenceNames,
-    ReferenceRole,
+    Extent, FileInfo, GroupHolder, GroupLocations, GroupPage, KeptBlob, ListedReference,
+    ReferenceKind, ReferenceNames, ReferenceRole,
 };
 use dfs_transport::exchange::CallError;
 use dfs_transport::lock::Mutex;
@@ -41,7 +43,8 @@ impl Client {
     /// Checks every replica of a file's chunks, and updates `results` as it goes.
     ///
     /// # Errors
-    /// The metadata leader does not respond. Replicas that are damaged or cannot be checked are not errors.
+    /// The metadata leader does not respond. Replicas that are damaged or cannot be checked are not
+    /// errors.
     pub async fn verify(&self, file: &FileInfo, results: &Verification) -> Result<(), ClientError> {
         VerificationRun::new(self, results).check_file(file).await
     }
@@ -52,14 +55,21 @@ impl Client {
     ///
     /// # Errors
     /// The same as for [`Client::verify`], and [`ClientError::NotFound`] if nothing has the name.
-    pub async fn verify_name(&self, name: &FileName, results: &Verification) -> Result<(), ClientError> {
+    pub async fn verify_name(
+        &self,
+        name: &FileName,
+        results: &Verification,
+    ) -> Result<(), ClientError> {
         let run = VerificationRun::new(self, results);
-        let references = self.tree().references(ReferenceNames { prefix: name.into(), is_whole: true });
+        let references =
+            self.tree().references(ReferenceNames { prefix: name.into(), is_whole: true });
 
         match self.tree().stat(name.clone()).await {
             Ok(file) => {
                 run.check_file(&file).await?;
-                run.check_references(references.only(|kind| kind == ReferenceKind::OlderVersion)).await.map(drop)
+                run.check_references(references.only(|kind| kind == ReferenceKind::OlderVersion))
+                    .await
+                    .map(drop)
             }
             Err(error @ ClientError::NotFound { .. }) => {
                 let has_references = run.check_references(references).await?;
@@ -73,7 +83,11 @@ impl Client {
     ///
     /// # Errors
     /// The same as for [`Client::verify`].
-    pub async fn verify_all(&self, prefix: impl Into<NameBytes>, results: &Verification) -> Result<(), ClientError> {
+    pub async fn verify_all(
+        &self,
+        prefix: impl Into<NameBytes>,
+        results: &Verification,
+    ) -> Result<(), ClientError> {
         let run = VerificationRun::new(self, results);
         let prefix = prefix.into();
 
@@ -90,8 +104,11 @@ impl Client {
             result?;
         }
 
-        // Check the other references last, because a file that is replaced meanwhile becomes one of them.
-        run.check_references(self.tree().references(ReferenceNames { prefix, is_whole: false })).await.map(drop)
+        // Check the other references last, because a file that is replaced meanwhile becomes one of
+        // them.
+        run.check_references(self.tree().references(ReferenceNames { prefix, is_whole: false }))
+            .await
+            .map(drop)
     }
 }
 
@@ -136,12 +153,23 @@ struct VerificationRun<'a> {
 impl<'a> VerificationRun<'a> {
     fn new(client: &'a Client, results: &'a Verification) -> VerificationRun<'a> {
         let intact = Arc::new(OnceCell::new_with(Some(CopyProblems::default())));
-        VerificationRun { client, results, nodes: CheckingNodes::default(), blobs: Mutex::default(), intact }
+        VerificationRun {
+            client,
+            results,
+            nodes: CheckingNodes::default(),
+            blobs: Mutex::default(),
+            intact,
+        }
     }
 
     async fn check_file(&self, file: &FileInfo) -> Result<(), ClientError> {
         match self.check_revision(file).await {
-            Ok(problems) => self.results.add_reference(&file.name, ReferenceRole::File, Some(file.inode), problems),
+            Ok(problems) => self.results.add_reference(
+                &file.name,
+                ReferenceRole::File,
+                Some(file.inode),
+                problems,
+            ),
             // The file was deleted after it was listed, and cannot be restored any more.
             Err(ClientError::NotFound { .. }) => self.results.add_gone(),
             Err(error) => return Err(error),
@@ -183,8 +211,14 @@ impl<'a> VerificationRun<'a> {
             return Ok(());
         };
 
-        let is_whole = item.blob.is_some() && reference.role != ReferenceRole::Upload && !is_given_up;
-        let owner = Owner { inode: reference.id.inode(), copies: *copies, is_whole, is_given_up: *is_given_up };
+        let is_whole =
+            item.blob.is_some() && reference.role != ReferenceRole::Upload && !is_given_up;
+        let owner = Owner {
+            inode: reference.id.inode(),
+            copies: *copies,
+            is_whole,
+            is_given_up: *is_given_up,
+        };
 
         let mut totals = CopyProblems::default();
         let mut checked_blobs = 0;
@@ -229,10 +263,18 @@ impl<'a> VerificationRun<'a> {
     }
 
     /// Checks each blob that `extents` use, and adds up the problems.
-    async fn check_blobs(&self, file: &FileInfo, extents: &[Extent]) -> Result<CopyProblems, ClientError> {
+    async fn check_blobs(
+        &self,
+        file: &FileInfo,
+        extents: &[Extent],
+    ) -> Result<CopyProblems, ClientError> {
         let mut blobs = BTreeMap::new();
         for extent in extents {
-            let blob = KeptBlob { number: extent.blob, size: extent.blob_size, chunk_size: extent.chunk_size };
+            let blob = KeptBlob {
+                number: extent.blob,
+                size: extent.blob_size,
+                chunk_size: extent.chunk_size,
+            };
             blobs.insert(blob.number, blob);
         }
 
@@ -252,7 +294,8 @@ impl<'a> VerificationRun<'a> {
     /// Checks all replicas of a blob, unless that was done for another reference.
     async fn check_once(&self, owner: Owner, blob: KeptBlob) -> Result<CopyProblems, ClientError> {
         if owner.is_given_up {
-            // Do not cache this result for other references of the blob, because it leaves out the lost chunks.
+            // Do not cache this result for other references of the blob, because it leaves out the
+            // lost chunks.
             return self.check_blob(owner, blob).await;
         }
 
@@ -272,7 +315,12 @@ impl<'a> VerificationRun<'a> {
         Ok(problems)
     }
 
-    async fn locate(&self, owner: Owner, blob: BlobNumber, first: GroupIndex) -> Result<GroupPage, ClientError> {
+    async fn locate(
+        &self,
+        owner: Owner,
+        blob: BlobNumber,
+        first: GroupIndex,
+    ) -> Result<GroupPage, ClientError> {
         match owner.inode {
             Some(inode) => self.client.tree().locate_page(inode, blob, first).await,
             None => self.client.tree().locate_open(blob, first).await,
@@ -291,7 +339,8 @@ impl<'a> VerificationRun<'a> {
 
     /// Checks all replicas of one of `owner`'s blobs, several groups at once.
     async fn check_blob(&self, owner: Owner, blob: KeptBlob) -> Result<CopyProblems, ClientError> {
-        let group_count = blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
+        let group_count =
+            blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
         let mut problems = CopyProblems::default();
         let mut checks = FuturesUnordered::new();
         let mut next_group = 0;
@@ -304,7 +353,9 @@ impl<'a> VerificationRun<'a> {
 
             for index in 0..page.groups.len() {
                 let page = Arc::clone(&page);
-                checks.push(async move { self.check_group(owner, blob, &page, &page.groups[index]).await });
+                checks.push(async move {
+                    self.check_group(owner, blob, &page, &page.groups[index]).await
+                });
                 if checks.len() >= GROUPS_AT_ONCE
                     && let Some(group) = checks.next().await
                 {
@@ -335,16 +386,20 @@ impl<'a> VerificationRun<'a> {
 
         let holders = self.check_holders(blob, page, group).await;
         if holders.iter().any(CheckedHolder::has_missing) {
-            // Locate the group again, because its replicas may have moved. This fails if they are missing because the file was purged.
+            // Locate the group again, because its replicas may have moved. This fails if they are
+            // missing because the file was purged.
             let page = self.locate(owner, blob.number, group.group).await?;
             if let Some(new_group) = page.groups.first()
-                && holders.iter().all(|holder| holder.is_explained_by_moves(new_group, owner.copies))
+                && holders
+                    .iter()
+                    .all(|holder| holder.is_explained_by_moves(new_group, owner.copies))
             {
                 return Box::pin(self.check_group(owner, blob, &page, new_group)).await;
             }
         }
 
-        let length = |slot| blob.chunk_size.chunk_length(blob.size, u64::from(group.group.chunk(slot).0));
+        let length =
+            |slot| blob.chunk_size.chunk_length(blob.size, u64::from(group.group.chunk(slot).0));
         let summary = if owner.is_given_up {
             CheckedGroup::without_lost(group, holders, length)
         } else {
@@ -363,12 +418,12 @@ impl<'a> VerificationRun<'a> {
         data: &GroupLocations,
         parity: &GroupLocations,
     ) -> Result<CheckedGroup, ClientError> {
-        let (data_holders, parity_holders) =
-            tokio::join!(biased; self.check_holders(blob, page, data), self.check_holders(blob, page, parity));
+        let (data_holders, parity_holders) = tokio::join!(biased; self.check_holders(blob, page, data), self.check_holders(blob, page, parity));
         let data = GroupReplies { locations: data, holders: data_holders };
         let parity = GroupReplies { locations: parity, holders: parity_holders };
 
-        // Check again if the leader no longer lists any of the missing replicas, because then they have only moved. A lost replica stays listed if it was the last one.
+        // Check again if the leader no longer lists any of the missing replicas, because then they
+        // have only moved. A lost replica stays listed if it was the last one.
         if data.holders.iter().chain(&parity.holders).any(CheckedHolder::has_missing) {
             let page = self.locate(owner, blob.number, data.locations.group).await?;
             if let Some(new_group) = page.groups.first()
@@ -379,13 +434,20 @@ impl<'a> VerificationRun<'a> {
             }
         }
 
-        let summary = CheckedGroup::of_stripes(&data, &parity, owner.expected_replicas(), owner.is_given_up);
+        let summary =
+            CheckedGroup::of_stripes(&data, &parity, owner.expected_replicas(), owner.is_given_up);
         self.results.add_group(&summary);
         Ok(summary)
     }
 
-    async fn check_holders(&self, blob: KeptBlob, page: &GroupPage, group: &GroupLocations) -> Vec<CheckedHolder> {
-        join_all(group.holders.iter().map(|holder| self.check_holder(blob, page, group, holder))).await
+    async fn check_holders(
+        &self,
+        blob: KeptBlob,
+        page: &GroupPage,
+        group: &GroupLocations,
+    ) -> Vec<CheckedHolder> {
+        join_all(group.holders.iter().map(|holder| self.check_holder(blob, page, group, holder)))
+            .await
     }
 
     /// Asks one storage node to check its replicas of a group's chunks.
@@ -396,7 +458,11 @@ impl<'a> VerificationRun<'a> {
         group: &GroupLocations,
         holder: &GroupHolder,
     ) -> CheckedHolder {
-        let access = page.addresses.iter().zip(&page.tokens).find(|(address, _)| address.node == holder.node);
+        let access = page
+            .addresses
+            .iter()
+            .zip(&page.tokens)
+            .find(|(address, _)| address.node == holder.node);
         let replicas: Vec<_> = holder
             .worth_trying()
             .slots()
@@ -412,10 +478,14 @@ impl<'a> VerificationRun<'a> {
                 Some((address, token)) => {
                     let copies = batch
                         .iter()
-                        .map(|(slot, epoch)| RecordedCopy { index: group.group.chunk(*slot), epoch: *epoch })
+                        .map(|(slot, epoch)| RecordedCopy {
+                            index: group.group.chunk(*slot),
+                            epoch: *epoch,
+                        })
                         .collect();
                     let request = CheckCopies { blob: group.blob, copies, token: *token };
-                    let bytes = chunk_bytes.saturating_mul(u32::try_from(batch.len()).unwrap_or(u32::MAX));
+                    let bytes =
+                        chunk_bytes.saturating_mul(u32::try_from(batch.len()).unwrap_or(u32::MAX));
                     self.nodes.check(&self.client.context, *address, &request, bytes).await
                 }
                 None => Err(CallError::TimedOut),

@@ -7,16 +7,16 @@ use crate::files::object::Objects;
 use dfs_core::id::InodeId;
 use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::{
-    BucketChange, BucketDetails, BucketInfo, BucketName, ChangeBucket, ChangedGrants, CreateBucket, FindBucket,
-    FoundBucket, ListBuckets, RemoveBucket, SetBucketLimit, ShowBucket,
+    BucketChange, BucketDetails, BucketInfo, BucketName, ChangeBucket, ChangedGrants, CreateBucket,
+    FindBucket, FoundBucket, ListBuckets, RemoveBucket, SetBucketLimit, ShowBucket,
 };
 use dfs_core::wire::metadata::{BucketRefusal, KeySelection, SetBucketOwner};
 use std::sync::Arc;
 
 /// The operations on buckets. See [`Client::buckets`](crate::Client::buckets).
 ///
-/// They name a bucket by its [directory](BucketInfo::directory). [`ClientError::bucket_refusal`] returns the rule that a
-/// request has broken.
+/// They name a bucket by its [directory](BucketInfo::directory). [`ClientError::bucket_refusal`]
+/// returns the rule that a request has broken.
 #[derive(Clone, Copy, Debug)]
 pub struct Buckets<'c>(pub(crate) &'c Arc<ClientContext>);
 
@@ -41,14 +41,20 @@ impl Buckets<'_> {
 
     /// Explains why a bucket that looks empty could not be removed.
     ///
-    /// If `error` says that the bucket is not empty although it lists no objects, returns a file that listings hide.
+    /// If `error` says that the bucket is not empty although it lists no objects, returns a file
+    /// that listings hide.
     pub async fn find_hidden_file(self, bucket: InodeId, error: &ClientError) -> Option<NameBytes> {
         if error.bucket_refusal() != Some(&BucketRefusal::NotEmpty) {
             return None;
         }
 
-        let keys =
-            KeySelection { bucket, prefix: String::new(), delimiter: String::new(), after: String::new(), limit: 1 };
+        let keys = KeySelection {
+            bucket,
+            prefix: String::new(),
+            delimiter: String::new(),
+            after: String::new(),
+            limit: 1,
+        };
         let page = Objects(self.0).list(keys).await.ok()?;
         if page.items.is_empty() { page.hidden.0 } else { None }
     }
@@ -65,7 +71,11 @@ impl Buckets<'_> {
     ///
     /// # Errors
     /// The setting does not fit the bucket, or this client may not manage it.
-    pub async fn change(self, bucket: InodeId, change: BucketChange) -> Result<ChangedGrants, ClientError> {
+    pub async fn change(
+        self,
+        bucket: InodeId,
+        change: BucketChange,
+    ) -> Result<ChangedGrants, ClientError> {
         self.0.ask_once(&ChangeBucket { bucket, change }, Subject::Cluster).await
     }
 

@@ -41,11 +41,13 @@ use tokio::io::AsyncRead;
 
 /// A handle for reading and writing the files of one cluster.
 ///
-/// [`Client::tree`] and [`Client::admin`] have the other operations. Clones share the network connections.
+/// [`Client::tree`] and [`Client::admin`] have the other operations. Clones share the network
+/// connections.
 ///
-/// To cancel a method, drop its future. If the cluster does not respond, a method fails after a timeout from
-/// [`ClientSettings`]. In that case, a change such as a deletion may or may not have taken effect. If the method
-/// succeeds, the change took effect exactly once, even if the client had to repeat the request.
+/// To cancel a method, drop its future. If the cluster does not respond, a method fails after a
+/// timeout from [`ClientSettings`]. In that case, a change such as a deletion may or may not have
+/// taken effect. If the method succeeds, the change took effect exactly once, even if the client
+/// had to repeat the request.
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(crate) context: Arc<ClientContext>,
@@ -60,18 +62,27 @@ impl Client {
     /// # Errors
     /// The cluster file is missing or invalid, or no metadata node responds.
     pub async fn connect(cluster: impl AsRef<Path>) -> Result<Client, ClientError> {
-        let client = Client::from_file(&World::production("client"), cluster.as_ref(), ClientSettings::default())?;
+        let client = Client::from_file(
+            &World::production("client"),
+            cluster.as_ref(),
+            ClientSettings::default(),
+        )?;
         client.context.leader.who_leads().await?;
         Ok(client)
     }
 
     /// Creates a client from a cluster's directory or [cluster file](ClusterFile).
     ///
-    /// The client sends nothing before its first request. It picks up a renewed certificate from the file within ten seconds.
+    /// The client sends nothing before its first request. It picks up a renewed certificate from
+    /// the file within ten seconds.
     ///
     /// # Errors
     /// The cluster file is missing or invalid, or the local socket cannot be opened.
-    pub fn from_file(world: &World, cluster: &Path, settings: ClientSettings) -> Result<Client, ClientError> {
+    pub fn from_file(
+        world: &World,
+        cluster: &Path,
+        settings: ClientSettings,
+    ) -> Result<Client, ClientError> {
         let file = ClusterFile::find(cluster)?;
         let settings = ClientSettings { cluster: settings.cluster.or(file.cluster), ..settings };
         Client::bind(world, file.identity()?, file.addresses.clone(), settings, Some(file.store()))
@@ -79,7 +90,8 @@ impl Client {
 
     /// Creates a client without a cluster file.
     ///
-    /// `world` provides the clock, randomness and sockets. `seeds` are addresses of metadata nodes, such as [`SocketAddr`]s. The client sends nothing before its first request.
+    /// `world` provides the clock, randomness and sockets. `seeds` are addresses of metadata nodes,
+    /// such as [`SocketAddr`]s. The client sends nothing before its first request.
     ///
     /// # Errors
     /// `seeds` is empty, or the local socket cannot be opened.
@@ -102,9 +114,17 @@ impl Client {
     ) -> Result<Client, ClientError> {
         let first_seed = seeds.first().ok_or(ClientError::NoSeeds)?;
         let bind = |listen: SocketAddr| {
-            let defaults = EndpointSettings { listen, cluster: settings.cluster, ..EndpointSettings::default() };
+            let defaults = EndpointSettings {
+                listen,
+                cluster: settings.cluster,
+                ..EndpointSettings::default()
+            };
             let max_udp_payload = settings.max_udp_payload.unwrap_or(defaults.max_udp_payload);
-            let settings = EndpointSettings { max_udp_payload, large_packets: settings.large_packets, ..defaults };
+            let settings = EndpointSettings {
+                max_udp_payload,
+                large_packets: settings.large_packets,
+                ..defaults
+            };
             Endpoint::bind(world, identity.clone(), settings)
         };
 
@@ -127,7 +147,8 @@ impl Client {
 
     /// Returns a client whose requests have the rights of `signer`.
     ///
-    /// This client must have a gateway's certificate. The call is cheap: both clients share their connections and their knowledge of the nodes, but no information about files.
+    /// This client must have a gateway's certificate. The call is cheap: both clients share their
+    /// connections and their knowledge of the nodes, but no information about files.
     #[must_use]
     pub fn signed_by(&self, signer: Signer) -> Client {
         Client::with_context(self.context.signed_by(signer, None))
@@ -135,7 +156,8 @@ impl Client {
 
     /// Like [`Client::signed_by`], for one request that `waiter` has made.
     ///
-    /// Once the waiter has gone, changes fail with [`ClientError::Abandoned`]. The leader refuses changes that were in transit for too long.
+    /// Once the waiter has gone, changes fail with [`ClientError::Abandoned`]. The leader refuses
+    /// changes that were in transit for too long.
     #[must_use]
     pub fn signed_for(&self, signer: Signer, waiter: Arc<dyn Waiter>) -> Client {
         Client::with_context(self.context.signed_by(signer, Some(waiter)))
@@ -207,7 +229,11 @@ impl Client {
     ///
     /// # Errors
     /// The same as for [`Client::upload`].
-    pub async fn put(&self, name: &str, content: impl AsyncRead + Send + Unpin) -> Result<FileInfo, ClientError> {
+    pub async fn put(
+        &self,
+        name: &str,
+        content: impl AsyncRead + Send + Unpin,
+    ) -> Result<FileInfo, ClientError> {
         let request = UploadRequest::new(FileName::new(name)?, self.context.world.wall_clock.now());
         self.upload(ReaderSource(content), request).await
     }
@@ -218,10 +244,17 @@ impl Client {
     ///
     /// # Errors
     /// The same as for [`Client::upload`].
-    pub async fn put_file(&self, name: &str, path: impl AsRef<Path>) -> Result<FileInfo, ClientError> {
+    pub async fn put_file(
+        &self,
+        name: &str,
+        path: impl AsRef<Path>,
+    ) -> Result<FileInfo, ClientError> {
         let name = FileName::new(name)?;
-        let source = FileSource::open(&self.context.world.scope, path.as_ref()).await.map_err(ClientError::Source)?;
-        let attributes = source.attributes().unwrap_or_else(|| self.context.world.wall_clock.now().into());
+        let source = FileSource::open(&self.context.world.scope, path.as_ref())
+            .await
+            .map_err(ClientError::Source)?;
+        let attributes =
+            source.attributes().unwrap_or_else(|| self.context.world.wall_clock.now().into());
         self.upload(source, UploadRequest::new(name, attributes)).await
     }
 
@@ -245,7 +278,11 @@ impl Client {
     ///
     /// # Errors
     /// The file does not exist.
-    pub async fn read(&self, name: &str, range: impl RangeBounds<u64>) -> Result<FileReader, ClientError> {
+    pub async fn read(
+        &self,
+        name: &str,
+        range: impl RangeBounds<u64>,
+    ) -> Result<FileReader, ClientError> {
         let (file, locations) = self.look_up(FileName::new(name)?.into()).await?;
 
         let first = match range.start_bound() {
@@ -261,18 +298,32 @@ impl Client {
 
         let offset = first.min(file.size);
         let span = FileSpan { offset, length: end.min(file.size).saturating_sub(offset) };
-        Ok(self.read_located(FileRevision::new(file), locations, vec![span], &DownloadRequest::default()))
+        Ok(self.read_located(
+            FileRevision::new(file),
+            locations,
+            vec![span],
+            &DownloadRequest::default(),
+        ))
     }
 
     /// Creates a file with the bytes of `source`.
     ///
-    /// The file becomes visible under its name once a majority of each chunk's replicas is durable. If the upload fails, no part of the file is visible. The source's [holes](Source::skip_holes) are preserved, except in an append.
+    /// The file becomes visible under its name once a majority of each chunk's replicas is durable.
+    /// If the upload fails, no part of the file is visible. The source's
+    /// [holes](Source::skip_holes) are preserved, except in an append.
     ///
     /// # Errors
-    /// A file with this name already exists, the source cannot be read, or too few storage nodes are available.
-    pub async fn upload(&self, mut source: impl Source, request: UploadRequest<'_>) -> Result<FileInfo, ClientError> {
-        let new_inode = NewInode { id: None, attributes: request.attributes, replication: request.replication };
-        let destination = Destination::name(&self.tree, request.name.clone().into(), request.replace, new_inode);
+    /// A file with this name already exists, the source cannot be read, or too few storage nodes
+    /// are available.
+    pub async fn upload(
+        &self,
+        mut source: impl Source,
+        request: UploadRequest<'_>,
+    ) -> Result<FileInfo, ClientError> {
+        let new_inode =
+            NewInode { id: None, attributes: request.attributes, replication: request.replication };
+        let destination =
+            Destination::name(&self.tree, request.name.clone().into(), request.replace, new_inode);
         let layout = match request.replace {
             Replace::Append => None,
             _ => source.skip_holes().await.map_err(ClientError::of_source)?,
@@ -283,7 +334,8 @@ impl Client {
 
     /// Like [`Client::upload`], but creates an S3 object with known digests and properties.
     ///
-    /// `request.name` is the object's full path. The condition in `object` decides whether an existing object is replaced.
+    /// `request.name` is the object's full path. The condition in `object` decides whether an
+    /// existing object is replaced.
     ///
     /// # Errors
     /// The same as for [`Client::upload`], or the bucket's rules refuse the object.
@@ -294,14 +346,24 @@ impl Client {
         object: NewObject,
     ) -> Result<FileInfo, ClientError> {
         let layout = source.skip_holes().await.map_err(ClientError::of_source)?;
-        self.write(source, layout, StageRequest::from(&request), Destination::object(object, request.attributes)).await
+        self.write(
+            source,
+            layout,
+            StageRequest::from(&request),
+            Destination::object(object, request.attributes),
+        )
+        .await
     }
 
     /// Opens a revision for reading, as returned by [`Tree::stat`] or [`Tree::list`].
     ///
     /// # Errors
     /// The requested range begins beyond the end of the file.
-    pub fn download(&self, file: &FileInfo, request: &DownloadRequest) -> Result<FileReader, ClientError> {
+    pub fn download(
+        &self,
+        file: &FileInfo,
+        request: &DownloadRequest,
+    ) -> Result<FileReader, ClientError> {
         Ok(self.read_revision(FileRevision::new(file.clone()), vec![request.span(file)?], request))
     }
 
@@ -315,24 +377,37 @@ impl Client {
     ) -> Result<FileReader, ClientError> {
         let (file, locations) = self.look_up(target.into()).await?;
         let span = request.span(&file)?;
-        Ok(FileReader::new(Arc::clone(&self.context), FileRevision::new(file), locations, vec![span], request))
+        Ok(FileReader::new(
+            Arc::clone(&self.context),
+            FileRevision::new(file),
+            locations,
+            vec![span],
+            request,
+        ))
     }
 
     /// Returns a file's metadata, and any chunk locations that came with it.
     async fn look_up(&self, target: FileTarget) -> Result<(FileInfo, GroupPage), ClientError> {
         match self.tree().open(target.clone()).await? {
-            OpenedEntry { entry: Some(ListEntry::File(file)), locations, .. } => Ok((file, locations)),
+            OpenedEntry { entry: Some(ListEntry::File(file)), locations, .. } => {
+                Ok((file, locations))
+            }
             _ => Err(ClientError::NotFound { target }),
         }
     }
 
     /// Returns how many leading bytes of a local copy, such as a partial download, match `file`.
     ///
-    /// Only whole chunks and holes count, because the cluster sends only checksums. If reading `copy` fails, the comparison ends there.
+    /// Only whole chunks and holes count, because the cluster sends only checksums. If reading
+    /// `copy` fails, the comparison ends there.
     ///
     /// # Errors
     /// This revision of the file no longer exists.
-    pub async fn verified_prefix(&self, file: &FileInfo, copy: impl LocalCopy) -> Result<u64, ClientError> {
+    pub async fn verified_prefix(
+        &self,
+        file: &FileInfo,
+        copy: impl LocalCopy,
+    ) -> Result<u64, ClientError> {
         download::verified_prefix(&self.context, file, copy).await
     }
 
@@ -342,9 +417,14 @@ impl Client {
     ///
     /// # Errors
     /// The same as for [`Client::upload`].
-    pub async fn append(&self, name: &str, content: impl AsyncRead + Send + Unpin) -> Result<FileInfo, ClientError> {
+    pub async fn append(
+        &self,
+        name: &str,
+        content: impl AsyncRead + Send + Unpin,
+    ) -> Result<FileInfo, ClientError> {
         let request = UploadRequest::new(FileName::new(name)?, self.context.world.wall_clock.now());
-        self.upload(ReaderSource(content), UploadRequest { replace: Replace::Append, ..request }).await
+        self.upload(ReaderSource(content), UploadRequest { replace: Replace::Append, ..request })
+            .await
     }
 
     /// Atomically overwrites a file's bytes with `content`, starting at `offset`.
@@ -352,17 +432,20 @@ impl Client {
     /// The file keeps its inode, and grows if necessary.
     ///
     /// # Errors
-    /// [`ClientError::Replaced`] if the bytes of the file have changed since `file` was looked up. The other errors are those of
-    /// [`Client::upload`].
+    /// [`ClientError::Replaced`] if the bytes of the file have changed since `file` was looked up.
+    /// The other errors are those of [`Client::upload`].
     pub async fn overwrite(
         &self,
         file: &FileInfo,
         offset: u64,
         content: impl AsyncRead + Send + Unpin,
     ) -> Result<FileInfo, ClientError> {
-        let request =
-            StageRequest { chunk_size: Some(file.chunk_size), ..StageRequest::new(UploadTarget::Inode(file.inode)) };
-        let destination = Destination::range(file, offset, self.context.world.wall_clock.now().into());
+        let request = StageRequest {
+            chunk_size: Some(file.chunk_size),
+            ..StageRequest::new(UploadTarget::Inode(file.inode))
+        };
+        let destination =
+            Destination::range(file, offset, self.context.world.wall_clock.now().into());
         self.write(ReaderSource(content), None, request, destination).await
     }
 
@@ -376,13 +459,15 @@ impl Client {
     ) -> Result<FileInfo, ClientError> {
         let writer = self.writer().with_progress(request.progress);
         let overwrites = destination.overwrites();
-        let mut upload = SourceUpload::new(Stager::new(&self.context, source, request), layout, destination);
+        let mut upload =
+            SourceUpload::new(Stager::new(&self.context, source, request), layout, destination);
 
         let result = writer.write(&mut upload).await;
         Box::pin(upload.finish(result.as_ref().err())).await;
         let outcome = result?;
 
-        // Merge only after an overwrite, or if the file has too many extents. An append should not wait to reclaim the space that other writes wasted.
+        // Merge only after an overwrite, or if the file has too many extents. An append should not
+        // wait to reclaim the space that other writes wasted.
         let should_merge = overwrites || !outcome.crowded.is_empty();
         if should_merge
             && let Some(mut merge) = FileMerge::after(&outcome)

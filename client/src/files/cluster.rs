@@ -1,6 +1,7 @@
 //! The cluster file, which holds a cluster's addresses and the client's credentials.
 //!
-//! A cluster file is a small TOML file. Relative paths in a cluster file start at the directory of that file:
+//! A cluster file is a small TOML file. Relative paths in a cluster file start at the directory of
+//! that file:
 //!
 //! ```toml
 //! addresses = ["10.0.0.1:7400", "10.0.0.2:7400", "10.0.0.3:7400"]
@@ -9,15 +10,18 @@
 //! key = "certs/client.key"
 //! ```
 //!
-//! In place of a path, a value can be the PEM text itself. A *client file*, which an administrator issues, has only such
-//! values. It also has `cluster`, the id of the cluster, so that it is not used with another cluster of the same authority.
+//! In place of a path, a value can be the PEM text itself. A *client file*, which an administrator
+//! issues, has only such values. It also has `cluster`, the id of the cluster, so that it is not
+//! used with another cluster of the same authority.
 //!
-//! In a cluster that signs certificates, the client writes renewed ones and the addresses of new metadata nodes into the file.
+//! In a cluster that signs certificates, the client writes renewed ones and the addresses of new
+//! metadata nodes into the file.
 //!
-//! One address of a running metadata node is enough: the client finds the leader and the other nodes by itself.
+//! One address of a running metadata node is enough: the client finds the leader and the other
+//! nodes by itself.
 //!
-//! Deliberately absent: environment variables. A program that reads the path of the cluster file from a variable passes
-//! that path to the client.
+//! Deliberately absent: environment variables. A program that reads the path of the cluster file
+//! from a variable passes that path to the client.
 
 use dfs_core::id::ClusterId;
 use dfs_core::wire::NodeAddress;
@@ -42,7 +46,8 @@ pub struct ClusterFile {
     /// The id of the cluster. Without it, the client uses the cluster that responds first.
     #[serde(default, with = "cluster_id", skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterId>,
-    /// Addresses of metadata nodes, with IP addresses or host names. One node that responds is enough.
+    /// Addresses of metadata nodes, with IP addresses or host names. One node that responds is
+    /// enough.
     pub addresses: Vec<HostAddress>,
     /// The certificate of the cluster's certificate authority.
     pub ca: Pem,
@@ -77,8 +82,13 @@ impl Pem {
 
 impl From<String> for Pem {
     fn from(value: String) -> Pem {
-        // Treat anything that resembles PEM as text. Error messages show paths, so a damaged key would leak as one.
-        if value.contains("-----") || value.contains('\n') { Pem::Text(value) } else { Pem::File(value.into()) }
+        // Treat anything that resembles PEM as text. Error messages show paths, so a damaged key
+        // would leak as one.
+        if value.contains("-----") || value.contains('\n') {
+            Pem::Text(value)
+        } else {
+            Pem::File(value.into())
+        }
     }
 }
 
@@ -96,11 +106,16 @@ mod cluster_id {
     use dfs_core::id::ClusterId;
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-    pub fn serialize<S: Serializer>(id: &Option<ClusterId>, serializer: S) -> Result<S::Ok, S::Error> {
+    pub fn serialize<S: Serializer>(
+        id: &Option<ClusterId>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         id.map(|id| id.to_string()).serialize(serializer)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ClusterId>, D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<ClusterId>, D::Error> {
         String::deserialize(deserializer)?.parse().map(Some).map_err(de::Error::custom)
     }
 }
@@ -168,7 +183,8 @@ impl ClusterFile {
         change(&mut new);
 
         if new != old {
-            let comments: String = text.split_inclusive('\n').take_while(|line| line.starts_with('#')).collect();
+            let comments: String =
+                text.split_inclusive('\n').take_while(|line| line.starts_with('#')).collect();
             replace_file(&old.path, &(comments + &toml::to_string(&new)?))?;
         }
         Ok(())
@@ -182,8 +198,9 @@ impl ClusterFile {
             _ => ClusterFileError::Unreadable { path: file_path.clone(), cause },
         })?;
 
-        let contents: ClusterFile = toml::from_str(&text)
-            .map_err(|cause| ClusterFileError::Malformed { path: file_path.clone(), cause: Box::new(cause) })?;
+        let contents: ClusterFile = toml::from_str(&text).map_err(|cause| {
+            ClusterFileError::Malformed { path: file_path.clone(), cause: Box::new(cause) }
+        })?;
         if contents.addresses.is_empty() {
             return Err(ClusterFileError::NoAddresses { path: file_path });
         }
@@ -256,7 +273,9 @@ impl IdentityStore for ClusterFileStore {
 
         match file.certificate {
             Pem::File(path) => Ok(replace_file(&path, certificate_pem)?),
-            Pem::Text(_) => ClusterFile::update(&self.path, |file| file.certificate = new_certificate),
+            Pem::Text(_) => {
+                ClusterFile::update(&self.path, |file| file.certificate = new_certificate)
+            }
         }
     }
 }
@@ -280,7 +299,9 @@ mod tests {
         let by_directory = ClusterFile::find(directory.path());
         let by_file = ClusterFile::find(&directory.path().join(FILE_NAME));
         assert_eq!(by_directory.as_ref().ok(), by_file.as_ref().ok());
-        by_directory.inspect(|file| assert!(matches!(&file.ca, Pem::File(ca) if ca.starts_with(directory.path()))))
+        by_directory.inspect(|file| {
+            assert!(matches!(&file.ca, Pem::File(ca) if ca.starts_with(directory.path())))
+        })
     }
 
     #[test]
@@ -295,7 +316,9 @@ mod tests {
     fn a_client_does_not_write_into_a_file_that_has_replaced_its_own() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(FILE_NAME);
-        let write = |cluster| std::fs::write(&path, format!("cluster = \"{}\"{GOOD}", ClusterId(cluster))).unwrap();
+        let write = |cluster| {
+            std::fs::write(&path, format!("cluster = \"{}\"{GOOD}", ClusterId(cluster))).unwrap()
+        };
         let address = "10.0.0.9:7400".parse().unwrap();
         let members = [NodeAddress { node: dfs_core::id::NodeId(1), address }];
 
@@ -333,6 +356,9 @@ mod tests {
 
         let error = ClusterFile::find(&missing).unwrap_err().to_string();
         assert!(error.contains(missing.to_str().unwrap()), "{error}");
-        assert!(matches!(ClusterFile::find(directory.path()), Err(ClusterFileError::Missing { .. })));
+        assert!(matches!(
+            ClusterFile::find(directory.path()),
+            Err(ClusterFileError::Missing { .. })
+        ));
     }
 }

@@ -61,7 +61,12 @@ impl ClientContext {
     ) -> ClientContext {
         ClientContext {
             upkeep: Upkeep::start(&endpoint, &seeds, file).map(Arc::new),
-            leader: LeaderClient::new(world.scope.clone(), endpoint.clone(), seeds, settings.clone()),
+            leader: LeaderClient::new(
+                world.scope.clone(),
+                endpoint.clone(),
+                seeds,
+                settings.clone(),
+            ),
             peers: endpoint.peers(),
             peer_health: Arc::new(PeerHealth::new()),
             hedging: Arc::default(),
@@ -76,8 +81,13 @@ impl ClientContext {
         }
     }
 
-    /// Implements [`Client::signed_by`](crate::Client::signed_by) and [`Client::signed_for`](crate::Client::signed_for).
-    pub(crate) fn signed_by(&self, signer: Signer, waiter: Option<Arc<dyn Waiter>>) -> ClientContext {
+    /// Implements [`Client::signed_by`](crate::Client::signed_by) and
+    /// [`Client::signed_for`](crate::Client::signed_for).
+    pub(crate) fn signed_by(
+        &self,
+        signer: Signer,
+        waiter: Option<Arc<dyn Waiter>>,
+    ) -> ClientContext {
         let mut context = self.clone();
         context.leader.signer = Some(signer);
         context.leader.waiter = waiter;
@@ -85,9 +95,14 @@ impl ClientContext {
     }
 
     /// Implements [`Client::parallel_chunks`](crate::Client::parallel_chunks).
-    pub(crate) fn parallel_chunks(&self, preference: Option<usize>, chunk_size: ChunkSize) -> usize {
+    pub(crate) fn parallel_chunks(
+        &self,
+        preference: Option<usize>,
+        chunk_size: ChunkSize,
+    ) -> usize {
         let chunks = preference.unwrap_or_else(|| {
-            let extra_bytes = DISTANT_BYTES_PER_SECOND * self.peers.shortest_round_trip().as_secs_f64();
+            let extra_bytes =
+                DISTANT_BYTES_PER_SECOND * self.peers.shortest_round_trip().as_secs_f64();
             PARALLEL_DEFAULT + extra_bytes as usize / chunk_size.bytes() as usize
         });
         chunks.clamp(1, PARALLEL_MAX)
@@ -110,7 +125,8 @@ impl ClientContext {
     ///
     /// If the leader does not respond soon, the upload is left to expire.
     pub(crate) async fn abort(&self, request: AbortUpload) {
-        let result = timeout(ABORT_WAIT_MAX, Box::pin(self.leader.ask(&request, Subject::Cluster))).await;
+        let result =
+            timeout(ABORT_WAIT_MAX, Box::pin(self.leader.ask(&request, Subject::Cluster))).await;
         if !matches!(result, Ok(Ok(_))) {
             tracing::debug!(blob = %request.blob, "could not abort an upload");
         }

@@ -40,7 +40,8 @@ impl CopiedFiles {
 impl Tree {
     /// Copies everything in a directory, as one operation.
     ///
-    /// Each file is copied atomically, but the directory as a whole is not. Hard links become separate files. Stops at the first error.
+    /// Each file is copied atomically, but the directory as a whole is not. Hard links become
+    /// separate files. Stops at the first error.
     ///
     /// # Errors
     /// The same as those of [`Tree::copy`]. [`Refusal::NameConflict`] if `to` is in the directory.
@@ -54,12 +55,17 @@ impl Tree {
     }
 
     /// Restores the modification times of directories after entries were added to them.
-    pub(crate) async fn set_directory_times(&self, directories: &[DirectoryInfo]) -> Result<(), ClientError> {
+    pub(crate) async fn set_directory_times(
+        &self,
+        directories: &[DirectoryInfo],
+    ) -> Result<(), ClientError> {
         for batch in directories.chunks(CHANGES_IN_FLIGHT_MAX) {
             let mut changes = FuturesUnordered::new();
             for directory in batch {
-                let change =
-                    AttributeChange { modified: Some(directory.attributes.modified), ..AttributeChange::default() };
+                let change = AttributeChange {
+                    modified: Some(directory.attributes.modified),
+                    ..AttributeChange::default()
+                };
                 changes.push(self.set_attributes(FileTarget::Inode(directory.inode), change, None));
             }
 
@@ -101,9 +107,12 @@ async fn copy_directory(
         let name = FileName::new([to.as_bytes(), suffix].concat())?;
 
         match entry {
-            ListEntry::File(file) => copies.push(async move { tree.copy_revision(&file, name, replace).await }),
+            ListEntry::File(file) => {
+                copies.push(async move { tree.copy_revision(&file, name, replace).await })
+            }
             ListEntry::Directory(directory) if directory.is_kept => {
-                let DirectoryInfo { inode, extended, .. } = tree.make_directory(name, directory.attributes).await?;
+                let DirectoryInfo { inode, extended, .. } =
+                    tree.make_directory(name, directory.attributes).await?;
                 tree.set_extended(FileTarget::Inode(inode), &extended, &directory.extended).await?;
                 if directory.entries > 0 {
                     nonempty_directories.push(DirectoryInfo { inode, ..directory });
@@ -137,15 +146,22 @@ impl Tree {
         old_set: &ExtendedAttributes,
         new_set: &ExtendedAttributes,
     ) -> Result<(), ClientError> {
-        let removals = old_set.0.keys().filter(|name| !new_set.0.contains_key(*name)).map(|name| (name, None));
+        let removals =
+            old_set.0.keys().filter(|name| !new_set.0.contains_key(*name)).map(|name| (name, None));
         let updates = new_set.0.iter().filter(|(name, value)| old_set.0.get(*name) != Some(value));
 
         // Remove attributes first, because their total size is limited.
-        for (name, value) in removals.chain(updates.map(|(name, value)| (name, Some(value.clone())))) {
+        for (name, value) in
+            removals.chain(updates.map(|(name, value)| (name, Some(value.clone()))))
+        {
             let change = ExtendedChange { name: name.clone(), value };
-            match self.set_attributes(target.clone(), AttributeChange::default(), Some(change)).await {
+            match self
+                .set_attributes(target.clone(), AttributeChange::default(), Some(change))
+                .await
+            {
                 Ok(_) => {}
-                // Skip an ACL that the format level cannot store. The mode alone never grants more than the ACL would.
+                // Skip an ACL that the format level cannot store. The mode alone never grants more
+                // than the ACL would.
                 Err(ClientError::Refused(Refusal::LevelTooLow { .. })) if is_acl(name) => {}
                 Err(error) => return Err(error),
             }

@@ -1,9 +1,9 @@
 //! Downloads: a [`FileReader`] delivers the bytes of one revision of a file.
 //!
-//! A download reads that revision even if the file is renamed, changed or merged meanwhile. A background task reads
-//! several chunks at once, ahead of the caller, and checks them. The memory of the task is bounded, so it waits while
-//! the caller reads nothing. For a range, the task requests only the locations and the 64 KiB blocks that the range
-//! needs.
+//! A download reads that revision even if the file is renamed, changed or merged meanwhile. A
+//! background task reads several chunks at once, ahead of the caller, and checks them. The memory
+//! of the task is bounded, so it waits while the caller reads nothing. For a range, the task
+//! requests only the locations and the 64 KiB blocks that the range needs.
 //!
 //! Deliberately absent: any way for unchecked bytes to reach the caller.
 
@@ -32,7 +32,9 @@ use crate::files::settings::PARALLEL_DEFAULT;
 use crate::files::source::Source;
 use bytes::Bytes;
 use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex, InodeId};
-use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX, CHUNKS_PER_GROUP, CLIENT_IN_FLIGHT_BYTES, LOCATE_PAGE_MAX};
+use dfs_core::limit::{
+    BLOCK_BYTES, CHUNK_BYTES_MAX, CHUNKS_PER_GROUP, CLIENT_IN_FLIGHT_BYTES, LOCATE_PAGE_MAX,
+};
 use dfs_core::range::{ByteRange, ChunkSpan, FileSpan};
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{Extent, FileInfo, GroupPage};
@@ -65,7 +67,9 @@ const CHUNKS_PER_PAGE: u32 = LOCATE_PAGE_MAX as u32 * CHUNKS_PER_GROUP;
 pub struct DownloadRequest {
     /// Number of chunks to read at the same time.
     ///
-    /// The default is [`Client::parallel_chunks`](crate::Client::parallel_chunks), and the maximum is [`PARALLEL_MAX`](crate::files::settings::PARALLEL_MAX). Large chunks lower the number, so that they use at most 64 MiB of memory.
+    /// The default is [`Client::parallel_chunks`](crate::Client::parallel_chunks), and the maximum
+    /// is [`PARALLEL_MAX`](crate::files::settings::PARALLEL_MAX). Large chunks lower the number, so
+    /// that they use at most 64 MiB of memory.
     pub parallel: Option<usize>,
     /// The range of bytes to read. `None` reads the whole file.
     pub range: Option<ByteRange>,
@@ -172,8 +176,9 @@ impl PieceContent {
 
 /// Delivers the bytes of a file, or of a range of a file, in order. Every byte has been checked.
 ///
-/// Call [`next`](FileReader::next) to get one piece at a time, or use the reader as an [`AsyncRead`]. The reader reads
-/// ahead within bounded memory, waits for a slow caller, and stops when it is dropped.
+/// Call [`next`](FileReader::next) to get one piece at a time, or use the reader as an
+/// [`AsyncRead`]. The reader reads ahead within bounded memory, waits for a slow caller, and stops
+/// when it is dropped.
 #[derive(Debug)]
 pub struct FileReader {
     file: Arc<FileRevision>,
@@ -195,7 +200,8 @@ impl FileReader {
         spans: Vec<FileSpan>,
         request: &DownloadRequest,
     ) -> FileReader {
-        // Size the channel for every piece that the memory budget allows. A read then never waits for the caller, which would make its storage node look slow.
+        // Size the channel for every piece that the memory budget allows. A read then never waits
+        // for the caller, which would make its storage node look slow.
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         let scope = client.world.scope.clone();
         let revision = file.clone();
@@ -204,12 +210,21 @@ impl FileReader {
 
         let task = scope.spawn_request(async move {
             let mut delivery = Delivery { pieces: sender, bytes: 0 };
-            if let Err(error) = read_revision(&client, &revision, locations, &spans, &request, &mut delivery).await {
+            if let Err(error) =
+                read_revision(&client, &revision, locations, &spans, &request, &mut delivery).await
+            {
                 delivery.send(Err(error)).await;
             }
         });
 
-        FileReader { file, remaining, pieces, rest: PieceContent::Hole(0), memory: None, _task: task.owned() }
+        FileReader {
+            file,
+            remaining,
+            pieces,
+            rest: PieceContent::Hole(0),
+            memory: None,
+            _task: task.owned(),
+        }
     }
 
     /// Returns the metadata of the file that is being read.
@@ -227,8 +242,8 @@ impl FileReader {
     /// Waits for the next bytes of the file. Returns `None` at the end of the requested range.
     ///
     /// # Errors
-    /// No replica of a chunk can be read, or the revision was purged or has expired. All bytes that were delivered before are
-    /// correct.
+    /// No replica of a chunk can be read, or the revision was purged or has expired. All bytes that
+    /// were delivered before are correct.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         self.next_up_to(usize::MAX).await
     }
@@ -246,7 +261,11 @@ impl FileReader {
     /// The same as for [`FileReader::next`].
     pub async fn skip_hole(&mut self) -> Result<u64, ClientError> {
         poll_fn(|cx| self.poll_rest(cx)).await?;
-        let zeros = if let PieceContent::Hole(length) = &mut self.rest { std::mem::take(length) } else { 0 };
+        let zeros = if let PieceContent::Hole(length) = &mut self.rest {
+            std::mem::take(length)
+        } else {
+            0
+        };
         self.remaining -= zeros;
         Ok(zeros)
     }
@@ -256,14 +275,19 @@ impl FileReader {
     /// # Errors
     /// The same as for [`FileReader::next`].
     pub async fn read_all(mut self) -> Result<Vec<u8>, ClientError> {
-        let mut content = Vec::with_capacity(self.remaining.min(CLIENT_IN_FLIGHT_BYTES as u64) as usize);
+        let mut content =
+            Vec::with_capacity(self.remaining.min(CLIENT_IN_FLIGHT_BYTES as u64) as usize);
         while let Some(bytes) = self.next().await? {
             content.extend_from_slice(&bytes);
         }
         Ok(content)
     }
 
-    fn poll_piece(&mut self, cx: &mut Context<'_>, max: usize) -> Poll<Result<Option<Bytes>, ClientError>> {
+    fn poll_piece(
+        &mut self,
+        cx: &mut Context<'_>,
+        max: usize,
+    ) -> Poll<Result<Option<Bytes>, ClientError>> {
         ready!(self.poll_rest(cx))?;
         if self.remaining == 0 {
             return Poll::Ready(Ok(None));
@@ -279,7 +303,8 @@ impl FileReader {
         if self.rest.length() == 0 {
             self.memory = None;
             if self.remaining > 0 {
-                let (content, memory) = ready!(self.pieces.poll_recv(cx)).unwrap_or(Err(ClientError::Stopped))?;
+                let (content, memory) =
+                    ready!(self.pieces.poll_recv(cx)).unwrap_or(Err(ClientError::Stopped))?;
                 self.rest = content;
                 self.memory = Some(memory);
             }
@@ -289,8 +314,14 @@ impl FileReader {
 }
 
 impl AsyncRead for FileReader {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if let Some(piece) = ready!(self.poll_piece(cx, buffer.remaining())).map_err(io::Error::other)? {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if let Some(piece) =
+            ready!(self.poll_piece(cx, buffer.remaining())).map_err(io::Error::other)?
+        {
             buffer.put_slice(&piece);
         }
         Poll::Ready(Ok(()))
@@ -341,7 +372,8 @@ async fn read_revision(
     let mut budget = None::<(ChunkSize, MemoryBudget)>;
 
     loop {
-        let remaining_spans: Vec<FileSpan> = skip(spans, delivery.bytes).filter(|span| span.length > 0).collect();
+        let remaining_spans: Vec<FileSpan> =
+            skip(spans, delivery.bytes).filter(|span| span.length > 0).collect();
         let Some(first) = remaining_spans.first() else { return Ok(()) };
         let last = remaining_spans.last().unwrap_or(first);
         let page = file.page(client, (first.offset..first.end().max(last.end())).into()).await?;
@@ -349,20 +381,38 @@ async fn read_revision(
         let sizes = page.extents.iter().map(|extent| extent.chunk_size);
         let chunk_size = sizes.max_by_key(|size| size.bytes()).unwrap_or(file.info.chunk_size);
 
-        // A file of at most one chunk uses the fixed default, because the round-trip time does not matter for it.
-        let fixed_default = if file.info.size <= chunk_size.bytes().into() { Some(PARALLEL_DEFAULT) } else { None };
+        // A file of at most one chunk uses the fixed default, because the round-trip time does not
+        // matter for it.
+        let fixed_default =
+            if file.info.size <= chunk_size.bytes().into() { Some(PARALLEL_DEFAULT) } else { None };
         let parallel = client.parallel_chunks(request.parallel.or(fixed_default), chunk_size);
 
-        // Keep the budget from page to page, because earlier pieces may still wait for the caller. Replace it only for larger chunks.
+        // Keep the budget from page to page, because earlier pieces may still wait for the caller.
+        // Replace it only for larger chunks.
         budget.take_if(|(size, _)| size.bytes() < chunk_size.bytes());
         let (_, budget) = budget.get_or_insert_with(|| {
-            (chunk_size, MemoryBudget::new(chunk_size, parallel + AHEAD).within(request.memory.as_ref()))
+            (
+                chunk_size,
+                MemoryBudget::new(chunk_size, parallel + AHEAD).within(request.memory.as_ref()),
+            )
         });
 
-        let read_ahead = ReadAhead { parallel, budget, starts_early: request.starts_early && delivery.bytes == 0 };
+        let read_ahead = ReadAhead {
+            parallel,
+            budget,
+            starts_early: request.starts_early && delivery.bytes == 0,
+        };
         let page_spans = leading(&remaining_spans, page.end);
-        let result =
-            read_spans(client, &file.info, &page.extents, locations.take(), &page_spans, read_ahead, delivery).await;
+        let result = read_spans(
+            client,
+            &file.info,
+            &page.extents,
+            locations.take(),
+            &page_spans,
+            read_ahead,
+            delivery,
+        )
+        .await;
         match result {
             Err(ClientError::NotFound { .. }) => file.renew(client, &page, first.offset).await?,
             result => result?,
@@ -385,12 +435,15 @@ async fn read_spans(
     let segments: Vec<Segment> = spans.iter().flat_map(|span| segments(extents, *span)).collect();
 
     let mut reads = FuturesOrdered::new();
-    let mut location_cache = LocationCache { cells: BTreeMap::new(), groups: 0, initial: locations };
+    let mut location_cache =
+        LocationCache { cells: BTreeMap::new(), groups: 0, initial: locations };
     let mut block_cache = RecentBlocks::default();
 
     for segment in segments {
         let (blob, blob_size, chunk_size, span) = match segment {
-            Segment::Uploaded { blob, blob_size, chunk_size, span } => (blob, blob_size, chunk_size, span),
+            Segment::Uploaded { blob, blob_size, chunk_size, span } => {
+                (blob, blob_size, chunk_size, span)
+            }
             Segment::Hole(length) => {
                 while !reads.is_empty() {
                     deliver_next(&mut reads, delivery).await?;
@@ -402,16 +455,19 @@ async fn read_spans(
         };
 
         // Find the last group now, so that a file with too many chunks fails before the first read.
-        let last_group = chunk_index(span.end().saturating_sub(1) / u64::from(chunk_size.bytes()))?.group();
+        let last_group =
+            chunk_index(span.end().saturating_sub(1) / u64::from(chunk_size.bytes()))?.group();
         // Start with a placeholder page that matches no chunk.
-        let mut page = LocationPage { number: u32::MAX, blob, first: GroupIndex(0), cell: Arc::default() };
+        let mut page =
+            LocationPage { number: u32::MAX, blob, first: GroupIndex(0), cell: Arc::default() };
 
         for part in plan_reads(span, chunk_size, read_bytes, starts_early) {
             let index = chunk_index(part.index)?;
             let chunk_length = chunk_size.chunk_length(blob_size, part.index);
             let target = ReadTarget { inode: info.inode, blob, index, chunk_length, part };
 
-            // Reserve memory in file order. Otherwise a chunk could wait forever for memory that a later chunk holds.
+            // Reserve memory in file order. Otherwise a chunk could wait forever for memory that a
+            // later chunk holds.
             let bytes = target.blocks().length as usize;
             let memory = loop {
                 if let Some(memory) = budget.try_take(bytes)
@@ -436,7 +492,10 @@ async fn read_spans(
                 let locate = || Box::pin(locate_page(client, info.inode, &page, last_group));
                 let locations = page.cell.get_or_try_init(locate).await?;
                 let fetch = |target| fetch_part(client, target, locations, budget);
-                Ok((PieceContent::Data(recent_blocks::read(target, shared_blocks, fetch).await?), memory))
+                Ok((
+                    PieceContent::Data(recent_blocks::read(target, shared_blocks, fetch).await?),
+                    memory,
+                ))
             }));
 
             // Let the caller take the first block before the other reads begin.
@@ -464,7 +523,8 @@ fn plan_reads(
     starts_early: bool,
 ) -> impl Iterator<Item = ChunkSpan> {
     let block_bytes = u64::from(BLOCK_BYTES);
-    let head_length = if starts_early { span.length.min(block_bytes - span.offset % block_bytes) } else { 0 };
+    let head_length =
+        if starts_early { span.length.min(block_bytes - span.offset % block_bytes) } else { 0 };
     let head = FileSpan { length: head_length, ..span };
     let tail = FileSpan { offset: span.offset + head_length, length: span.length - head_length };
 

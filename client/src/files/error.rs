@@ -15,7 +15,9 @@ use dfs_core::refusal::Refusal;
 use dfs_core::settings::InvalidSettings;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::SnapshotRefusal;
-use dfs_core::wire::metadata::{BucketRefusal, Commit, CommitTarget, FilePath, FileTarget, QuotaExcess, UploadTarget};
+use dfs_core::wire::metadata::{
+    BucketRefusal, Commit, CommitTarget, FilePath, FileTarget, QuotaExcess, UploadTarget,
+};
 use dfs_transport::address::HostAddress;
 use dfs_transport::endpoint::BindError;
 use dfs_transport::exchange::{CallError, UnreachableReason};
@@ -85,11 +87,14 @@ pub enum ClientError {
         /// Number of storage nodes that accept new data now.
         available: u32,
     },
-    /// The available storage nodes are on too few hosts, or in too few racks or zones, for a durable write.
+    /// The available storage nodes are on too few hosts, or in too few racks or zones, for a
+    /// durable write.
     #[error("{0}")]
     TooFewDomains(DomainShortage),
     /// The upload expired or was aborted, or another client resumed it.
-    #[error("the upload of {name} is gone: another run of it took over, or it expired or was aborted")]
+    #[error(
+        "the upload of {name} is gone: another run of it took over, or it expired or was aborted"
+    )]
     UploadGone {
         /// Name of the file that was being uploaded.
         name: FileName,
@@ -108,7 +113,8 @@ pub enum ClientError {
     /// The request would raise the usage of a directory above its quota.
     #[error("{0}")]
     QuotaExceeded(Box<QuotaExcess>),
-    /// The cluster refused the request for a reason that has no variant of its own in `ClientError`.
+    /// The cluster refused the request for a reason that has no variant of its own in
+    /// `ClientError`.
     #[error("{}", describe_refusal(.0))]
     Refused(Refusal),
     /// The metadata leader sent an invalid reply. The text says what is wrong.
@@ -117,7 +123,8 @@ pub enum ClientError {
     /// The requested range begins beyond the end of the file.
     #[error(transparent)]
     RangeBeyondEnd(#[from] BeyondEnd),
-    /// The file is too large for [`Client::get`](crate::Client::get), which reads whole files into memory.
+    /// The file is too large for [`Client::get`](crate::Client::get), which reads whole files into
+    /// memory.
     #[error("the file has {}, too many to read into memory at once", ByteCount(*size))]
     TooLargeForMemory {
         /// Size of the file in bytes.
@@ -199,14 +206,20 @@ impl ErrorKind {
     fn of_bucket(refusal: &BucketRefusal) -> ErrorKind {
         use BucketRefusal as Rule;
         match refusal {
-            Rule::NoSuchBucket | Rule::NoSuchVersion | Rule::NoSuchUpload | Rule::NoSuchAccessKey => {
-                ErrorKind::NotFound
+            Rule::NoSuchBucket
+            | Rule::NoSuchVersion
+            | Rule::NoSuchUpload
+            | Rule::NoSuchAccessKey => ErrorKind::NotFound,
+            Rule::NameTaken | Rule::AlreadyOwned | Rule::AccessKeyExists => {
+                ErrorKind::AlreadyExists
             }
-            Rule::NameTaken | Rule::AlreadyOwned | Rule::AccessKeyExists => ErrorKind::AlreadyExists,
-            Rule::Denied | Rule::Locked | Rule::LockNotAllowed { .. } | Rule::NameReserved => ErrorKind::Denied,
-            Rule::TooManyBuckets { .. } | Rule::TooManyAccessKeys | Rule::NoSpace | Rule::RemovedBucketsFull => {
-                ErrorKind::Quota
+            Rule::Denied | Rule::Locked | Rule::LockNotAllowed { .. } | Rule::NameReserved => {
+                ErrorKind::Denied
             }
+            Rule::TooManyBuckets { .. }
+            | Rule::TooManyAccessKeys
+            | Rule::NoSpace
+            | Rule::RemovedBucketsFull => ErrorKind::Quota,
             _ => ErrorKind::Refused,
         }
     }
@@ -225,7 +238,10 @@ impl ClientError {
         matches!(
             self,
             ClientError::Refused(
-                Refusal::TokenExpired | Refusal::CopiesLost | Refusal::CopiesConfined | Refusal::PreparedForOtherTarget
+                Refusal::TokenExpired
+                    | Refusal::CopiesLost
+                    | Refusal::CopiesConfined
+                    | Refusal::PreparedForOtherTarget
             )
         )
     }
@@ -243,13 +259,15 @@ impl ClientError {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
-            ClientError::Unreachable { .. } | ClientError::Unavailable { .. } | ClientError::Abandoned => {
-                ErrorKind::Unavailable
-            }
+            ClientError::Unreachable { .. }
+            | ClientError::Unavailable { .. }
+            | ClientError::Abandoned => ErrorKind::Unavailable,
             ClientError::NotFound { .. }
             | ClientError::Refused(Refusal::DirectoryGone)
             | ClientError::ClusterFile(ClusterFileError::Missing { .. }) => ErrorKind::NotFound,
-            ClientError::NameExists { .. } | ClientError::Replaced { .. } => ErrorKind::AlreadyExists,
+            ClientError::NameExists { .. } | ClientError::Replaced { .. } => {
+                ErrorKind::AlreadyExists
+            }
             ClientError::Refused(Refusal::UnknownUser { .. }) => ErrorKind::NotFound,
             ClientError::Refused(Refusal::UserExists { .. }) => ErrorKind::AlreadyExists,
             ClientError::Refused(
@@ -261,23 +279,28 @@ impl ClientError {
                 | Refusal::TooYoungToPurge { .. }
                 | Refusal::KeyNotAdmitted { .. },
             ) => ErrorKind::Denied,
-            ClientError::QuotaExceeded(_) | ClientError::Refused(Refusal::TrashFull | Refusal::TooManyUploads) => {
+            ClientError::QuotaExceeded(_)
+            | ClientError::Refused(Refusal::TrashFull | Refusal::TooManyUploads) => {
                 ErrorKind::Quota
             }
-            ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoSuchSnapshot)) => ErrorKind::NotFound,
-            ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NameTaken)) => ErrorKind::AlreadyExists,
-            ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NotSnapshotter | SnapshotRefusal::NotOwn)) => {
-                ErrorKind::Denied
-            }
-            ClientError::Refused(Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. }) => {
-                ErrorKind::Storage
-            }
-            ClientError::Refused(Refusal::Join(JoinRefusal::UnknownHost | JoinRefusal::UnknownInvitation)) => {
+            ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NoSuchSnapshot)) => {
                 ErrorKind::NotFound
             }
-            ClientError::Refused(Refusal::Join(JoinRefusal::Expired | JoinRefusal::UsedUp | JoinRefusal::Revoked)) => {
-                ErrorKind::Denied
+            ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::NameTaken)) => {
+                ErrorKind::AlreadyExists
             }
+            ClientError::Refused(Refusal::Snapshot(
+                SnapshotRefusal::NotSnapshotter | SnapshotRefusal::NotOwn,
+            )) => ErrorKind::Denied,
+            ClientError::Refused(
+                Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. },
+            ) => ErrorKind::Storage,
+            ClientError::Refused(Refusal::Join(
+                JoinRefusal::UnknownHost | JoinRefusal::UnknownInvitation,
+            )) => ErrorKind::NotFound,
+            ClientError::Refused(Refusal::Join(
+                JoinRefusal::Expired | JoinRefusal::UsedUp | JoinRefusal::Revoked,
+            )) => ErrorKind::Denied,
             ClientError::Refused(Refusal::Bucket(refusal)) => ErrorKind::of_bucket(refusal),
             ClientError::Refused(refusal) if refusal.is_retryable() => ErrorKind::Unavailable,
             ClientError::NoSeeds
@@ -294,7 +317,9 @@ impl ClientError {
             | ClientError::TooFewDomains(_)
             | ClientError::ChunkUnwritable { .. }
             | ClientError::ChunkUnreadable { .. } => ErrorKind::Storage,
-            ClientError::SourceChanged { .. } | ClientError::SourceSize { .. } => ErrorKind::Changed,
+            ClientError::SourceChanged { .. } | ClientError::SourceSize { .. } => {
+                ErrorKind::Changed
+            }
             ClientError::ClusterFile(_)
             | ClientError::Identity(_)
             | ClientError::Bind(_)
@@ -305,7 +330,8 @@ impl ClientError {
 
     /// Converts an error from reading the source of an upload.
     ///
-    /// The result is `SourceChanged` if the error wraps a [`SourceChanged`], and `Source` otherwise.
+    /// The result is `SourceChanged` if the error wraps a [`SourceChanged`], and `Source`
+    /// otherwise.
     pub(crate) fn of_source(error: io::Error) -> ClientError {
         match error.downcast::<SourceChanged>() {
             Ok(SourceChanged { what }) => ClientError::SourceChanged { what },
@@ -325,10 +351,17 @@ impl ClientError {
             }
             (
                 Refusal::NameExists,
-                Subject::Upload(_) | Subject::Commit(_) | Subject::NewName(_) | Subject::Move { .. },
+                Subject::Upload(_)
+                | Subject::Commit(_)
+                | Subject::NewName(_)
+                | Subject::Move { .. },
             ) => ClientError::NameExists { name: subject.name() },
-            (Refusal::Replaced, Subject::Commit(_)) => ClientError::Replaced { name: subject.name() },
-            (Refusal::TooFewNodes { needed, available }, _) => ClientError::TooFewNodes { needed, available },
+            (Refusal::Replaced, Subject::Commit(_)) => {
+                ClientError::Replaced { name: subject.name() }
+            }
+            (Refusal::TooFewNodes { needed, available }, _) => {
+                ClientError::TooFewNodes { needed, available }
+            }
             (Refusal::TooFewDomains(shortage), _) => ClientError::TooFewDomains(shortage),
             (Refusal::QuotaExceeded(excess), _) => ClientError::QuotaExceeded(excess),
             (Refusal::Settings(cause), _) => ClientError::Settings(cause),
@@ -366,10 +399,12 @@ impl Subject<'_> {
         match self {
             Subject::File(target) | Subject::Move { from: target, .. } => Some(target.clone()),
             Subject::Upload(UploadTarget::Inode(inode))
-            | Subject::Commit(Commit { target: CommitTarget::Inode(inode), .. }) => Some(FileTarget::Inode(*inode)),
-            Subject::Commit(Commit { target: CommitTarget::Object(object), base: None, .. }) => {
-                Some(FileTarget::Path(object.key.path()))
+            | Subject::Commit(Commit { target: CommitTarget::Inode(inode), .. }) => {
+                Some(FileTarget::Inode(*inode))
             }
+            Subject::Commit(Commit {
+                target: CommitTarget::Object(object), base: None, ..
+            }) => Some(FileTarget::Path(object.key.path())),
             Subject::Commit(commit) => commit.base.map(FileTarget::Revision),
             Subject::Cluster | Subject::Upload(_) | Subject::NewName(_) => None,
         }
@@ -380,15 +415,27 @@ impl Subject<'_> {
     /// If the request addresses a file by inode, the name has the form `#17`.
     pub(crate) fn name(self) -> FileName {
         match self {
-            Subject::Upload(UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path))
+            Subject::Upload(
+                UploadTarget::Create(path)
+                | UploadTarget::Replace(path)
+                | UploadTarget::Append(path),
+            )
             | Subject::Commit(Commit { target: CommitTarget::Path(path, _), .. })
             | Subject::NewName(path)
             | Subject::Move { to: path, .. } => path.name.clone(),
             Subject::Upload(UploadTarget::Inode(inode) | UploadTarget::Nameless(inode))
-            | Subject::Commit(Commit { target: CommitTarget::Inode(inode), .. }) => FileName::of_nameless(*inode),
-            Subject::Commit(Commit { target: CommitTarget::Object(object), .. }) => object.key.name.clone(),
-            Subject::Commit(Commit { target: CommitTarget::Part(part), .. }) => part.upload.key.name.clone(),
-            Subject::Commit(_) | Subject::Cluster | Subject::File(_) => FileName::of_nameless(InodeId(0)),
+            | Subject::Commit(Commit { target: CommitTarget::Inode(inode), .. }) => {
+                FileName::of_nameless(*inode)
+            }
+            Subject::Commit(Commit { target: CommitTarget::Object(object), .. }) => {
+                object.key.name.clone()
+            }
+            Subject::Commit(Commit { target: CommitTarget::Part(part), .. }) => {
+                part.upload.key.name.clone()
+            }
+            Subject::Commit(_) | Subject::Cluster | Subject::File(_) => {
+                FileName::of_nameless(InodeId(0))
+            }
         }
     }
 }
@@ -427,11 +474,15 @@ pub enum TransferFailure {
 impl TransferFailure {
     /// Replaces a transport error with its likely cause. `stopwatch` has timed the transfer.
     ///
-    /// A lost connection becomes `Suspended` if this process was paused long enough for the connection to time out.
+    /// A lost connection becomes `Suspended` if this process was paused long enough for the
+    /// connection to time out.
     pub(crate) fn explained(self, stopwatch: &Stopwatch) -> TransferFailure {
-        let could_idle_out = stopwatch.standstill() >= Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
+        let could_idle_out =
+            stopwatch.standstill() >= Duration::from_millis(STANDSTILL_ENDS_CONNECTIONS_MS);
         match self {
-            TransferFailure::Call(CallError::Broken | CallError::Unreachable(_)) if could_idle_out => {
+            TransferFailure::Call(CallError::Broken | CallError::Unreachable(_))
+                if could_idle_out =>
+            {
                 TransferFailure::Suspended
             }
             TransferFailure::Call(CallError::TimedOut) => TransferFailure::Stalled,
@@ -470,7 +521,9 @@ fn describe_missing(target: &FileTarget) -> String {
     match target {
         FileTarget::Path(path) => format!("no such file: {path}"),
         FileTarget::Inode(_) => format!("no such file: {target}"),
-        FileTarget::Revision(_) => format!("no such file: {target} is not stored; it was purged or has expired"),
+        FileTarget::Revision(_) => {
+            format!("no such file: {target} is not stored; it was purged or has expired")
+        }
     }
 }
 
@@ -494,7 +547,10 @@ mod tests {
     #[test]
     fn an_unreadable_chunk_is_named_with_the_failure_of_each_replica() {
         let error = ClientError::ChunkUnreadable {
-            chunk: ChunkId { blob: BlobId { number: BlobNumber(7), random: 1 }, index: ChunkIndex(3) },
+            chunk: ChunkId {
+                blob: BlobId { number: BlobNumber(7), random: 1 },
+                index: ChunkIndex(3),
+            },
             attempts: vec![
                 (NodeId(1), TransferFailure::WrongBytes),
                 (NodeId(2), TransferFailure::Call(CallError::Refused(Refusal::ChunkMissing))),
@@ -515,8 +571,12 @@ mod tests {
         let error = ClientError::Unreachable { tried, cause: CallError::TimedOut };
         assert_eq!(error.to_string(), "no response from 10.0.0.1:7400, 10.0.0.2:7400");
 
-        let error = ClientError::Unavailable { waited: Duration::from_secs(7), cause: CallError::Broken };
-        assert!(error.to_string().starts_with("no response from the metadata leader for 7 s: "), "{error}");
+        let error =
+            ClientError::Unavailable { waited: Duration::from_secs(7), cause: CallError::Broken };
+        assert!(
+            error.to_string().starts_with("no response from the metadata leader for 7 s: "),
+            "{error}"
+        );
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! Limits how many chunks a client transfers at once, so that each finishes soon even on a slow link.
+//! Limits how many chunks a client transfers at once, so that each finishes soon even on a slow
+//! link.
 //!
-//! More chunks at once would not be faster. They would occupy storage nodes for minutes, and an interrupted upload would
-//! have no complete chunk to resume from.
+//! More chunks at once would not be faster. They would occupy storage nodes for minutes, and an
+//! interrupted upload would have no complete chunk to resume from.
 //!
 //! A client can also have a limit on its bandwidth, which a [`Pacer`] enforces.
 
@@ -9,13 +10,16 @@ mod pacer;
 
 pub(crate) use pacer::Pacer;
 
-use dfs_core::limit::{BLOCK_BYTES, TRANSFER_TIME_AIM_MS, TRANSFER_WINDOW_FIRST_BYTES, TRANSFERS_AT_ONCE_MIN};
+use dfs_core::limit::{
+    BLOCK_BYTES, TRANSFER_TIME_AIM_MS, TRANSFER_WINDOW_FIRST_BYTES, TRANSFERS_AT_ONCE_MIN,
+};
 use dfs_transport::lock::Mutex;
 use std::num::NonZeroU64;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Maximum number of bytes to receive at once. Transfers record their progress after each such piece.
+/// Maximum number of bytes to receive at once. Transfers record their progress after each such
+/// piece.
 pub(crate) const PIECE_BYTES: usize = 256 * 1024;
 /// The target duration of one transfer. The window shrinks when transfers take longer.
 const TARGET_TIME: Duration = Duration::from_millis(TRANSFER_TIME_AIM_MS);
@@ -66,7 +70,8 @@ impl TransferWindow {
 
     /// Waits until a transfer of `bytes` bytes may begin.
     ///
-    /// Without a bandwidth limit, a transfer of at most one block needs no slot and gets `None` immediately.
+    /// Without a bandwidth limit, a transfer of at most one block needs no slot and gets `None`
+    /// immediately.
     pub(crate) async fn admit(&self, bytes: u32) -> Option<Admission<'_>> {
         if bytes <= BLOCK_BYTES && self.pacer.is_none() {
             return None;
@@ -83,7 +88,8 @@ impl TransferWindow {
 
     fn try_admit(&self, bytes: u64) -> Option<Admission<'_>> {
         let mut load = self.load.lock();
-        let bytes_max = load.bytes_max.min(self.pacer.as_ref().map_or(u64::MAX, Pacer::window_bytes));
+        let bytes_max =
+            load.bytes_max.min(self.pacer.as_ref().map_or(u64::MAX, Pacer::window_bytes));
         if load.transfers >= TRANSFERS_AT_ONCE_MIN && load.bytes + bytes > bytes_max {
             return None;
         }
@@ -130,7 +136,8 @@ mod tests {
 
     /// Fills the window with transfers of 4 MiB that each take `duration`. Returns their number.
     fn round(window: &TransferWindow, duration: Duration) -> usize {
-        let admissions: Vec<_> = (0..16).map_while(|_| window.admit(4 << 20).now_or_never()?).collect();
+        let admissions: Vec<_> =
+            (0..16).map_while(|_| window.admit(4 << 20).now_or_never()?).collect();
         admissions.into_iter().map(|admission| admission.succeed(duration)).count()
     }
 
@@ -140,7 +147,8 @@ mod tests {
         let quick = TARGET_TIME / 100;
         let slow = 12 * TARGET_TIME;
 
-        let rounds = [quick, quick, slow, slow, quick, quick, quick, quick].map(|duration| round(&window, duration));
+        let rounds = [quick, quick, slow, slow, quick, quick, quick, quick]
+            .map(|duration| round(&window, duration));
         assert_eq!(rounds, [4, 8, 16, 2, 2, 2, 4, 8]);
     }
 

@@ -1,14 +1,18 @@
-//! Decides when to hedge a read: to read the same bytes from a second replica too, because the first one is late.
+//! Decides when to hedge a read: to read the same bytes from a second replica too, because the
+//! first one is late.
 //!
-//! The time after which a read is late depends on how long recent reads took, from any replica. A budget limits hedged
-//! reads to a share of all reads plus a small burst (Dean and Barroso, "The Tail at Scale", CACM 2013). So clients do
-//! not overload a cluster that is slow as a whole.
+//! The time after which a read is late depends on how long recent reads took, from any replica. A
+//! budget limits hedged reads to a share of all reads plus a small burst (Dean and Barroso, "The
+//! Tail at Scale", CACM 2013). So clients do not overload a cluster that is slow as a whole.
 //!
-//! If a read seems to be stuck, the client *rescues* it: it reads another replica regardless of the budget. But reads also look stuck when the client's own
-//! link is congested, and each rescue adds to the congestion. So only one chunk is rescued at a time, unless other reads show
-//! that the link is free.
+//! If a read seems to be stuck, the client *rescues* it: it reads another replica regardless of the
+//! budget. But reads also look stuck when the client's own link is congested, and each rescue adds
+//! to the congestion. So only one chunk is rescued at a time, unless other reads show that the link
+//! is free.
 
-use dfs_core::limit::{EXTRA_READS_BURST, EXTRA_READS_PERMILLE, READ_STILL_MAX_MS, READ_STILL_MIN_MS};
+use dfs_core::limit::{
+    EXTRA_READS_BURST, EXTRA_READS_PERMILLE, READ_STILL_MAX_MS, READ_STILL_MIN_MS,
+};
 use dfs_transport::lock::Mutex;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,11 +26,13 @@ const SAMPLES_MIN: usize = 8;
 const STALL_UNKNOWN: Duration = Duration::from_millis(250);
 /// Assumed transfer time of 1 MiB while there are too few recent reads to compare with.
 const MEBIBYTE_UNKNOWN: Duration = Duration::from_millis(100);
-/// Lower limit for the usual transfer time of 1 MiB, so that fast reads do not lead to very short time limits.
+/// Lower limit for the usual transfer time of 1 MiB, so that fast reads do not lead to very short
+/// time limits.
 const MEBIBYTE_MIN: Duration = Duration::from_millis(10);
 /// Minimum size of the reads from which throughput is measured, in bytes.
 const THROUGHPUT_BYTES_MIN: u32 = 256 * 1024;
-/// A read is late if it makes no progress for this many times the 95th percentile of recent times to the first byte.
+/// A read is late if it makes no progress for this many times the 95th percentile of recent times
+/// to the first byte.
 const STALL_FACTOR: u32 = 2;
 /// A read is late if the transfer of its bytes takes this many times the median of recent reads.
 const TRANSFER_FACTOR: u32 = 4;
@@ -100,18 +106,28 @@ impl HedgePolicy {
     /// Each new read also adds to the budget for hedged reads.
     pub(crate) fn begin_read(&self, bytes: u32) -> ReadPatience {
         let mut recent = self.recent.lock();
-        recent.budget = (recent.budget + EXTRA_READS_PERMILLE * ONE_READ / 1000).min(EXTRA_READS_BURST * ONE_READ);
+        recent.budget = (recent.budget + EXTRA_READS_PERMILLE * ONE_READ / 1000)
+            .min(EXTRA_READS_BURST * ONE_READ);
 
-        let stall = percentile(&recent.first_byte, 95).map_or(STALL_UNKNOWN, |time| time * STALL_FACTOR);
-        let stall = stall.clamp(Duration::from_millis(READ_STILL_MIN_MS), Duration::from_millis(READ_STILL_MAX_MS));
+        let stall =
+            percentile(&recent.first_byte, 95).map_or(STALL_UNKNOWN, |time| time * STALL_FACTOR);
+        let stall = stall.clamp(
+            Duration::from_millis(READ_STILL_MIN_MS),
+            Duration::from_millis(READ_STILL_MAX_MS),
+        );
 
         let median = percentile(&recent.per_mebibyte, 50);
         let time_per_mebibyte = median.unwrap_or(MEBIBYTE_UNKNOWN).max(MEBIBYTE_MIN);
         let transfer = (time_per_mebibyte * TRANSFER_FACTOR).mul_f64(f64::from(bytes) / MEBIBYTE);
 
         // A short read mostly waits for its first byte, so its limit needs no throughput samples.
-        let is_measured_short_read = bytes < THROUGHPUT_BYTES_MIN && recent.first_byte.len() >= SAMPLES_MIN;
-        ReadPatience { stall, total: stall + transfer, is_measured: is_measured_short_read || median.is_some() }
+        let is_measured_short_read =
+            bytes < THROUGHPUT_BYTES_MIN && recent.first_byte.len() >= SAMPLES_MIN;
+        ReadPatience {
+            stall,
+            total: stall + transfer,
+            is_measured: is_measured_short_read || median.is_some(),
+        }
     }
 
     /// Records how long a successful read took.
@@ -171,7 +187,11 @@ mod tests {
 
     /// Records `count` equal reads. The times are in milliseconds.
     fn serve(policy: &HedgePolicy, count: u32, first_byte: u64, transfer: u64, bytes: u32) {
-        let timing = ReadTiming { first_byte: milliseconds(first_byte), transfer: milliseconds(transfer), bytes };
+        let timing = ReadTiming {
+            first_byte: milliseconds(first_byte),
+            transfer: milliseconds(transfer),
+            bytes,
+        };
         for _ in 0..count {
             policy.record_read(&timing);
         }
@@ -210,7 +230,10 @@ mod tests {
 
         let guess = ReadPatience { is_measured: false, ..known(50, 450) };
         assert_eq!(policy.begin_read(1 << 20), guess);
-        assert!(policy.begin_read(THROUGHPUT_BYTES_MIN - 1).is_measured, "the first byte is most of a small read");
+        assert!(
+            policy.begin_read(THROUGHPUT_BYTES_MIN - 1).is_measured,
+            "the first byte is most of a small read"
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Sends requests to the metadata leader, retries them, and converts failures into errors for the user.
+//! Sends requests to the metadata leader, retries them, and converts failures into errors for the
+//! user.
 
 use crate::files::error::ErrorKind;
 use crate::files::error::{ClientError, Subject};
@@ -10,7 +11,9 @@ use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::ShowSettings;
-use dfs_core::wire::metadata::{LeaderTime, Leadership, Once, ServeAwaited, ServeSigned, ShowTime, Signer};
+use dfs_core::wire::metadata::{
+    LeaderTime, Leadership, Once, ServeAwaited, ServeSigned, ShowTime, Signer,
+};
 use dfs_transport::address::HostAddress;
 use dfs_transport::encoded::{EncodedRequest, ReceivedMessage};
 use dfs_transport::endpoint::Endpoint;
@@ -63,7 +66,8 @@ struct TimeCache {
 struct TimeReading {
     time: ClusterTime,
     requested_at: Instant,
-    /// The cluster's identity at the reading. A recovery changes the identity and advances the time, which invalidates the reading.
+    /// The cluster's identity at the reading. A recovery changes the identity and advances the
+    /// time, which invalidates the reading.
     cluster: Option<ClusterIdentity>,
 }
 
@@ -125,13 +129,17 @@ impl LeaderClient {
     ) -> BoxFuture<'a, Result<ReceivedMessage, ClientError>> {
         Box::pin(async move {
             let stopwatch = self.scope.stopwatch();
-            let signed = self.signer.clone().map(|signer| ServeSigned { signer, request: request.enclosed() });
+            let signed = self
+                .signer
+                .clone()
+                .map(|signer| ServeSigned { signer, request: request.enclosed() });
 
             let reply = match (signed, waiter) {
                 (None, _) => self.call(request).await,
                 (Some(signed), None) => self.call(EncodedRequest::new(&signed)).await,
                 (Some(signed), Some(waiter)) => {
-                    let call = while_waiting(waiter, Box::pin(self.call_awaited(signed, &stopwatch)));
+                    let call =
+                        while_waiting(waiter, Box::pin(self.call_awaited(signed, &stopwatch)));
                     call.await.ok_or(ClientError::Abandoned)?
                 }
             };
@@ -142,8 +150,8 @@ impl LeaderClient {
 
     /// Sends a request, and retries it for as long as its failures allow.
     async fn call(&self, request: EncodedRequest) -> Result<ReceivedMessage, CallError> {
-        // After a `TrashFull`, keep the trash timeout for all later errors. Timeouts count from the first try, so one lost try after a long
-        // wait would otherwise end the call.
+        // After a `TrashFull`, keep the trash timeout for all later errors. Timeouts count from the
+        // first try, so one lost try after a long wait would otherwise end the call.
         let awaits_trash = AtomicBool::new(false);
         let patience = |cause: &CallError| {
             let is_full = matches!(cause, CallError::Refused(Refusal::TrashFull));
@@ -157,8 +165,13 @@ impl LeaderClient {
 
     /// Sends a change that the leader must refuse if it arrives late.
     ///
-    /// After such a refusal, sends the change again with the leader's current time. This confirms that the waiter is still waiting, so the caller must check the waiter before each poll.
-    async fn call_awaited(&self, signed: ServeSigned, stopwatch: &Stopwatch) -> Result<ReceivedMessage, CallError> {
+    /// After such a refusal, sends the change again with the leader's current time. This confirms
+    /// that the waiter is still waiting, so the caller must check the waiter before each poll.
+    async fn call_awaited(
+        &self,
+        signed: ServeSigned,
+        stopwatch: &Stopwatch,
+    ) -> Result<ReceivedMessage, CallError> {
         let mut request = ServeAwaited { seen: *self.time.of_leader.lock(), signed };
 
         loop {
@@ -169,7 +182,8 @@ impl LeaderClient {
                     request.seen = now;
                     *self.time.of_leader.lock() = now;
                 }
-                // A leader of release 0.1.0 does not know `ServeAwaited`, so send the plain signed request.
+                // A leader of release 0.1.0 does not know `ServeAwaited`, so send the plain signed
+                // request.
                 Err(CallError::Refused(Refusal::UnknownMethod)) => {
                     return self.call(EncodedRequest::new(&request.signed)).await;
                 }
@@ -182,8 +196,9 @@ impl LeaderClient {
     ///
     /// Requests that change something carry the cluster time of their first attempt.
     ///
-    /// The result is at most [`CLUSTER_TIME_KEPT_MS`] old. It is never extrapolated, because cluster time stops while there is
-    /// no leader, and a time that is too late could let a request take effect twice.
+    /// The result is at most [`CLUSTER_TIME_KEPT_MS`] old. It is never extrapolated, because
+    /// cluster time stops while there is no leader, and a time that is too late could let a request
+    /// take effect twice.
     pub(crate) async fn time(&self) -> Result<ClusterTime, ClientError> {
         match self.cached_time(TIME_KEPT) {
             Some(time) => Ok(time),
@@ -208,7 +223,8 @@ impl LeaderClient {
     /// Returns the cached cluster time, if it is younger than `age_max` and still valid.
     fn cached_time(&self, age_max: Duration) -> Option<ClusterTime> {
         let reading = (*self.time.last.lock())?;
-        let is_valid = reading.cluster == self.endpoint.cluster() && reading.requested_at.elapsed() < age_max;
+        let is_valid =
+            reading.cluster == self.endpoint.cluster() && reading.requested_at.elapsed() < age_max;
         is_valid.then_some(reading.time)
     }
 
@@ -216,13 +232,15 @@ impl LeaderClient {
     async fn request_time(&self) -> Result<ClusterTime, ClientError> {
         let requested_at = Instant::now();
         let time = self.ask(&ShowTime {}, Subject::Cluster).await?;
-        *self.time.last.lock() = Some(TimeReading { time, requested_at, cluster: self.endpoint.cluster() });
+        *self.time.last.lock() =
+            Some(TimeReading { time, requested_at, cluster: self.endpoint.cluster() });
         Ok(time)
     }
 
     /// Returns true if erasure coding is on.
     ///
-    /// A leader of release 0.1.0 refuses a gateway's request for the settings. A refusal counts as off.
+    /// A leader of release 0.1.0 refuses a gateway's request for the settings. A refusal counts as
+    /// off.
     pub(crate) async fn is_coding(&self) -> Result<bool, ClientError> {
         let cache_entry = *self.coding.lock();
         if let Some((is_on, cached_at)) = cache_entry
@@ -277,15 +295,21 @@ impl LeaderClient {
     fn error(&self, cause: CallError, subject: Subject<'_>, stopwatch: &Stopwatch) -> ClientError {
         use Refusal::{Internal, NotLeader, Stopping, Unavailable};
         match cause {
-            CallError::Refused(refusal) if !matches!(refusal, NotLeader { .. } | Unavailable | Stopping | Internal) => {
+            CallError::Refused(refusal)
+                if !matches!(refusal, NotLeader { .. } | Unavailable | Stopping | Internal) =>
+            {
                 ClientError::of_refusal(refusal, subject)
             }
-            cause if self.leader.was_reached() => ClientError::Unavailable { waited: stopwatch.elapsed(), cause },
+            cause if self.leader.was_reached() => {
+                ClientError::Unavailable { waited: stopwatch.elapsed(), cause }
+            }
             cause => ClientError::Unreachable { tried: self.leader.seeds().to_vec(), cause },
         }
     }
 }
 
-fn decode<T: DeserializeOwned>(reply: Result<ReceivedMessage, ClientError>) -> Result<T, ClientError> {
+fn decode<T: DeserializeOwned>(
+    reply: Result<ReceivedMessage, ClientError>,
+) -> Result<T, ClientError> {
     reply?.decode().map_err(|_| ClientError::InvalidReply("it cannot be decoded"))
 }

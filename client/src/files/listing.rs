@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 /// Lists files and directories, sorted by name. Holds only one page of the list in memory.
 ///
-/// The list is not a snapshot: files that are created or deleted during the listing may or may not be included.
+/// The list is not a snapshot: files that are created or deleted during the listing may or may not
+/// be included.
 #[derive(Debug)]
 pub struct Listing {
     client: Arc<ClientContext>,
@@ -28,7 +29,14 @@ pub struct Listing {
 
 impl Listing {
     pub(crate) fn new(client: Arc<ClientContext>, prefix: NameBytes) -> Listing {
-        Listing { client, prefix, after: None, page: VecDeque::new(), more: true, has_omitted: false }
+        Listing {
+            client,
+            prefix,
+            after: None,
+            page: VecDeque::new(),
+            more: true,
+            has_omitted: false,
+        }
     }
 
     /// Returns the next file, or `None` after the last one.
@@ -47,10 +55,13 @@ impl Listing {
 
     /// Returns the next file or directory, or `None` after the last one.
     ///
-    /// Only directories that were created with [`Tree::make_directory`](crate::Tree::make_directory) are listed. A directory comes before its contents.
+    /// Only directories that were created with
+    /// [`Tree::make_directory`](crate::Tree::make_directory) are listed. A directory comes before
+    /// its contents.
     ///
     /// # Errors
-    /// As for [`Listing::next`]. If a name in a snapshot is too long, the listing returns all other names and then fails.
+    /// As for [`Listing::next`]. If a name in a snapshot is too long, the listing returns all other
+    /// names and then fails.
     pub async fn next_entry(&mut self) -> Result<Option<ListEntry>, ClientError> {
         loop {
             match self.next_name().await? {
@@ -69,14 +80,22 @@ impl Listing {
     pub async fn next_name(&mut self) -> Result<Option<ListedName>, ClientError> {
         while self.page.is_empty() && self.more {
             let limit = u32::try_from(LIST_PAGE_MAX).unwrap_or(u32::MAX);
-            let request = ListFiles { prefix: self.prefix.clone(), after: self.after.clone(), limit };
+            let request =
+                ListFiles { prefix: self.prefix.clone(), after: self.after.clone(), limit };
             let page = self.client.leader.ask(&request, Subject::Cluster).await?;
 
-            // Continue after the page's last entry or, if the page is empty, after the name that the leader skipped.
-            let skipped_name = page.passed.0.clone().map(|(PassedName::Absent(name) | PassedName::TooLong(name))| name);
+            // Continue after the page's last entry or, if the page is empty, after the name that
+            // the leader skipped.
+            let skipped_name = page
+                .passed
+                .0
+                .clone()
+                .map(|(PassedName::Absent(name) | PassedName::TooLong(name))| name);
             let last_name = page.entries.last().map(ListEntry::text).or(skipped_name);
             if page.more && last_name <= self.after {
-                return Err(ClientError::InvalidReply("a page of files does not follow the previous one"));
+                return Err(ClientError::InvalidReply(
+                    "a page of files does not follow the previous one",
+                ));
             }
 
             self.after = last_name.or(self.after.take());
@@ -97,13 +116,15 @@ impl Listing {
 pub enum ListedName {
     /// A file or directory.
     Entry(ListEntry),
-    /// A name in a snapshot that exceeds a limit once the snapshot's name is added. A directory's name ends with a slash.
+    /// A name in a snapshot that exceeds a limit once the snapshot's name is added. A directory's
+    /// name ends with a slash.
     TooLong(NameBytes),
 }
 
 /// Requests one page of entries. The page is empty only at the end of the listing.
 ///
-/// In a snapshot, the leader may return an empty page after skipping many absent names. This function then advances the request's cursor, which `after` selects, and asks again.
+/// In a snapshot, the leader may return an empty page after skipping many absent names. This
+/// function then advances the request's cursor, which `after` selects, and asks again.
 pub(crate) async fn page<R: Request<Reply = EntryPage>>(
     client: &ClientContext,
     mut request: R,
@@ -118,7 +139,9 @@ pub(crate) async fn page<R: Request<Reply = EntryPage>>(
                 *after(&mut request) = Some(name)
             }
             Some(PassedName::Absent(_)) => {
-                return Err(ClientError::InvalidReply("a page of files does not follow the previous one"));
+                return Err(ClientError::InvalidReply(
+                    "a page of files does not follow the previous one",
+                ));
             }
         }
     }

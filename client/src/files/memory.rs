@@ -81,7 +81,8 @@ impl MemoryBudget {
 
     /// Waits until `bytes` bytes of memory are free, and reserves them.
     pub(crate) async fn take(&self, bytes: usize) -> Result<MemoryPermit, Killed> {
-        let own = Arc::clone(&self.own).acquire_many_owned(blocks(bytes)).await.map_err(|_| Killed)?;
+        let own =
+            Arc::clone(&self.own).acquire_many_owned(blocks(bytes)).await.map_err(|_| Killed)?;
         let shared = match &self.shared {
             Some(shared) => Some(shared.take(bytes).await.ok_or(Killed)?),
             None => None,
@@ -126,7 +127,8 @@ mod tests {
     fn transfers_with_shared_memory_stay_within_it_together() {
         let memory = TransferMemory::default();
         let size = ChunkSize::try_from(16_u64 << 20).unwrap();
-        let transfers: Vec<MemoryBudget> = (0..3).map(|_| MemoryBudget::new(size, 2).within(Some(&memory))).collect();
+        let transfers: Vec<MemoryBudget> =
+            (0..3).map(|_| MemoryBudget::new(size, 2).within(Some(&memory))).collect();
 
         let mut permits: Vec<MemoryPermit> = Vec::new();
         for transfer in &transfers {

@@ -1,4 +1,5 @@
-//! The operations on [`Objects`]: the files in buckets, with their versions, locks and multipart uploads.
+//! The operations on [`Objects`]: the files in buckets, with their versions, locks and multipart
+//! uploads.
 //!
 //! Deliberately absent: HTTP, and the computation of ETags and checksums. The caller supplies them.
 
@@ -13,15 +14,16 @@ use dfs_core::encoding;
 use dfs_core::limit::{DELETED_FILES_MAX, DELETED_NAMES_BYTES};
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{
-    AbortMultipart, ChangeObject, CompleteMultipart, CreateMultipart, DeleteObject, DeleteObjects, DeletionResult,
-    FileTarget, Multipart, MultipartId, ObjectKey, ObjectVersion, OpenObject, OpenedObject, PutDirectory, RequestKey,
-    StoredObject,
+    AbortMultipart, ChangeObject, CompleteMultipart, CreateMultipart, DeleteObject, DeleteObjects,
+    DeletionResult, FileTarget, Multipart, MultipartId, ObjectKey, ObjectVersion, OpenObject,
+    OpenedObject, PutDirectory, RequestKey, StoredObject,
 };
 use std::sync::Arc;
 
 /// The operations on objects. See [`Client::objects`](crate::Client::objects).
 ///
-/// A key without an object fails with [`ClientError::NotFound`]. If a request breaks a bucket rule, [`ClientError::bucket_refusal`] returns that rule.
+/// A key without an object fails with [`ClientError::NotFound`]. If a request breaks a bucket rule,
+/// [`ClientError::bucket_refusal`] returns that rule.
 #[derive(Clone, Copy, Debug)]
 pub struct Objects<'c>(pub(crate) &'c Arc<ClientContext>);
 
@@ -36,14 +38,26 @@ impl Objects<'_> {
 
     /// Starts to read the range `span` of an object that this client has opened.
     ///
-    /// Returns `None` for a directory or a delete marker. The span is clipped to the object's size, and the request's `range` is ignored.
-    /// If `object` includes the chunk locations, the read needs no further request to the leader.
+    /// Returns `None` for a directory or a delete marker. The span is clipped to the object's size,
+    /// and the request's `range` is ignored. If `object` includes the chunk locations, the read
+    /// needs no further request to the leader.
     #[must_use]
-    pub fn read(self, object: &OpenedObject, span: FileSpan, request: &DownloadRequest) -> Option<FileReader> {
+    pub fn read(
+        self,
+        object: &OpenedObject,
+        span: FileSpan,
+        request: &DownloadRequest,
+    ) -> Option<FileReader> {
         let file = object.file.clone()?;
         let offset = span.offset.min(file.size);
         let spans = vec![FileSpan { offset, length: span.length.min(file.size - offset) }];
-        Some(FileReader::new(Arc::clone(self.0), FileRevision::new(file), object.locations.clone(), spans, request))
+        Some(FileReader::new(
+            Arc::clone(self.0),
+            FileRevision::new(file),
+            object.locations.clone(),
+            spans,
+            request,
+        ))
     }
 
     /// Creates the directory of a key that ends with a slash.
@@ -59,7 +73,8 @@ impl Objects<'_> {
     /// Returns a result for each object, in order.
     ///
     /// # Errors
-    /// The bucket is gone, or the leader does not respond. Some objects may already have been deleted.
+    /// The bucket is gone, or the leader does not respond. Some objects may already have been
+    /// deleted.
     pub async fn delete(
         self,
         objects: &[DeleteObject],
@@ -75,7 +90,9 @@ impl Objects<'_> {
 
             let batch_results = self.0.leader.ask_change(&request, Subject::Cluster).await?;
             if batch_results.len() != batch.len() {
-                return Err(ClientError::InvalidReply("a deletion has too few or too many results"));
+                return Err(ClientError::InvalidReply(
+                    "a deletion has too few or too many results",
+                ));
             }
             results.extend(batch_results);
         }
@@ -89,12 +106,18 @@ impl Objects<'_> {
     ///
     /// # Errors
     /// The version does not exist, or its lock forbids the change.
-    pub async fn change(self, request: &ChangeObject) -> Result<Option<ObjectVersion>, ClientError> {
+    pub async fn change(
+        self,
+        request: &ChangeObject,
+    ) -> Result<Option<ObjectVersion>, ClientError> {
         self.0.ask_once(request, Subject::File(&file_of(&request.key))).await
     }
 
     /// Starts a multipart upload. [`Objects::put`] and [`Objects::copy`] store its parts.
-    pub async fn create_multipart(self, request: &CreateMultipart) -> Result<MultipartId, ClientError> {
+    pub async fn create_multipart(
+        self,
+        request: &CreateMultipart,
+    ) -> Result<MultipartId, ClientError> {
         self.0.ask_once(request, Subject::File(&file_of(&request.key))).await
     }
 
@@ -102,7 +125,10 @@ impl Objects<'_> {
     ///
     /// # Errors
     /// The upload or a part does not exist, a part is too small, or the condition does not hold.
-    pub async fn complete_multipart(self, request: &CompleteMultipart) -> Result<StoredObject, ClientError> {
+    pub async fn complete_multipart(
+        self,
+        request: &CompleteMultipart,
+    ) -> Result<StoredObject, ClientError> {
         self.0.ask_once(request, Subject::File(&file_of(&request.upload.key))).await
     }
 
@@ -111,7 +137,12 @@ impl Objects<'_> {
     /// # Errors
     /// The upload does not exist.
     pub async fn abort_multipart(self, upload: &Multipart) -> Result<(), ClientError> {
-        self.0.ask_once(&AbortMultipart { upload: upload.clone() }, Subject::File(&file_of(&upload.key))).await
+        self.0
+            .ask_once(
+                &AbortMultipart { upload: upload.clone() },
+                Subject::File(&file_of(&upload.key)),
+            )
+            .await
     }
 }
 
@@ -139,7 +170,15 @@ mod tests {
     fn a_batch_of_deletions_is_limited_by_number_and_by_size() {
         let batch = |key: &str| {
             let key = ObjectKey::new(InodeId(2), key).unwrap();
-            first_batch(&vec![DeleteObject { key, version: None, condition: ObjectCondition::default() }; 1000]).len()
+            first_batch(&vec![
+                DeleteObject {
+                    key,
+                    version: None,
+                    condition: ObjectCondition::default()
+                };
+                1000
+            ])
+            .len()
         };
 
         assert_eq!(batch("short"), DELETED_FILES_MAX);

@@ -1,8 +1,8 @@
 //! Records how quickly and reliably each storage node has served this client recently.
 //!
-//! A client notices a failed storage node seconds before the metadata leader does. Reads try fast nodes first, then
-//! slow nodes, and recently failed nodes last. Writes ask the leader to avoid failed nodes. All records expire, so
-//! nodes that have recovered are used again.
+//! A client notices a failed storage node seconds before the metadata leader does. Reads try fast
+//! nodes first, then slow nodes, and recently failed nodes last. Writes ask the leader to avoid
+//! failed nodes. All records expire, so nodes that have recovered are used again.
 
 use crate::files::hedging::ReadTiming;
 use dfs_core::id::NodeId;
@@ -41,7 +41,8 @@ struct Records {
     /// The longer timeout for each storage node on which a write timed out.
     patience: BTreeMap<NodeId, TimedRecord>,
     first_byte: PeerLatencies,
-    /// For each storage node, the time from a request to the end of the first MiB. Short reads are not included.
+    /// For each storage node, the time from a request to the end of the first MiB. Short reads are
+    /// not included.
     mebibyte: PeerLatencies,
 }
 
@@ -117,7 +118,8 @@ impl PeerHealth {
 
     /// Records that a write to these nodes timed out after `patience`.
     ///
-    /// The next write waits twice as long, which may be enough if the nodes only pause now and then.
+    /// The next write waits twice as long, which may be enough if the nodes only pause now and
+    /// then.
     pub(crate) fn record_impatience(&self, nodes: &[NodeId], patience: Duration) {
         let mut records = self.records.lock();
         for node in nodes {
@@ -138,7 +140,8 @@ impl PeerHealth {
 
     /// Returns true if another node is clearly faster than `node`, whose write has stalled.
     ///
-    /// The other node must have stored a chunk during the `stall`, and taken less than half as long.
+    /// The other node must have stored a chunk during the `stall`, and taken less than half as
+    /// long.
     pub(crate) fn others_are_quicker(&self, node: NodeId, stall: Duration) -> bool {
         let is_quicker = |write: &TimedRecord| write.age() < stall && 2 * write.duration < stall;
         self.records.lock().writes.iter().any(|(other, write)| *other != node && is_quicker(write))
@@ -146,19 +149,27 @@ impl PeerHealth {
 
     /// Returns true if a node outside `late` recently served a read in less than `time`.
     ///
-    /// The client's own link is then not the cause of the delay. A read counts as recent for twice `time`.
+    /// The client's own link is then not the cause of the delay. A read counts as recent for twice
+    /// `time`.
     pub(crate) fn others_serve_within(&self, late: &[NodeId], time: Duration) -> bool {
         let is_quick = |read: &TimedRecord| read.age() < 2 * time && read.duration < time;
-        self.records.lock().reads.iter().any(|(other, read)| !late.contains(other) && is_quick(read))
+        self.records
+            .lock()
+            .reads
+            .iter()
+            .any(|(other, read)| !late.contains(other) && is_quick(read))
     }
 
     /// Returns the storage nodes that failed recently, the latest failure first.
     ///
-    /// Returns at most [`EXCLUDED_NODES_MAX`] nodes, because an upload cannot exclude more in one request.
+    /// Returns at most [`EXCLUDED_NODES_MAX`] nodes, because an upload cannot exclude more in one
+    /// request.
     pub(crate) fn failed(&self) -> Vec<NodeId> {
         let records = self.records.lock();
-        let recent_failures = records.failed.iter().filter(|(_, failed_at)| failed_at.elapsed() < RECENT);
-        let mut nodes: Vec<_> = recent_failures.map(|(node, failed_at)| (*failed_at, *node)).collect();
+        let recent_failures =
+            records.failed.iter().filter(|(_, failed_at)| failed_at.elapsed() < RECENT);
+        let mut nodes: Vec<_> =
+            recent_failures.map(|(node, failed_at)| (*failed_at, *node)).collect();
 
         nodes.sort_unstable_by(|a, b| b.cmp(a));
         nodes.into_iter().take(EXCLUDED_NODES_MAX).map(|(_, node)| node).collect()
@@ -170,7 +181,9 @@ impl PeerHealth {
         let records = self.records.lock();
         let first_byte = records.first_byte.recent(now);
         let mebibyte = records.mebibyte.recent(now);
-        let quickest = |latencies: &BTreeMap<_, Duration>| latencies.values().min().copied().unwrap_or_default();
+        let quickest = |latencies: &BTreeMap<_, Duration>| {
+            latencies.values().min().copied().unwrap_or_default()
+        };
         let quickest_first_byte = quickest(&first_byte);
         let quickest_mebibyte = quickest(&mebibyte);
 
@@ -179,11 +192,16 @@ impl PeerHealth {
             Some(mebibyte) => is_slow(*mebibyte, quickest_mebibyte),
             None => is_slow(**first_byte, quickest_first_byte),
         });
-        let mut ranks: BTreeMap<_, _> = slow_nodes.map(|(node, _)| (*node, PeerRank::Slow)).collect();
+        let mut ranks: BTreeMap<_, _> =
+            slow_nodes.map(|(node, _)| (*node, PeerRank::Slow)).collect();
 
         // Add the failed nodes last, so that `Failed` overrides `Slow`.
-        for (times, rank) in [(&records.overtaken, PeerRank::Slow), (&records.failed, PeerRank::Failed)] {
-            ranks.extend(times.iter().filter(|(_, at)| at.elapsed() < RECENT).map(|(node, _)| (*node, rank)));
+        for (times, rank) in
+            [(&records.overtaken, PeerRank::Slow), (&records.failed, PeerRank::Failed)]
+        {
+            ranks.extend(
+                times.iter().filter(|(_, at)| at.elapsed() < RECENT).map(|(node, _)| (*node, rank)),
+            );
         }
         ranks
     }
@@ -201,7 +219,10 @@ mod tests {
 
     fn read(health: &PeerHealth, node: NodeId, milliseconds: u64) {
         let first_byte = Duration::from_millis(milliseconds);
-        health.record_read(node, &ReadTiming { first_byte, transfer: Duration::ZERO, bytes: 1 << 20 });
+        health.record_read(
+            node,
+            &ReadTiming { first_byte, transfer: Duration::ZERO, bytes: 1 << 20 },
+        );
     }
 
     fn rank(health: &PeerHealth, node: NodeId) -> PeerRank {
@@ -287,7 +308,11 @@ mod tests {
         let health = PeerHealth::new();
         let read = |node, first_byte, transfer, bytes| {
             let milliseconds = Duration::from_millis;
-            let timing = ReadTiming { first_byte: milliseconds(first_byte), transfer: milliseconds(transfer), bytes };
+            let timing = ReadTiming {
+                first_byte: milliseconds(first_byte),
+                transfer: milliseconds(transfer),
+                bytes,
+            };
             for _ in 0..SAMPLES_MIN {
                 health.record_read(node, &timing);
             }
@@ -300,7 +325,10 @@ mod tests {
 
         read(NodeId(4), 200, 0, 4096);
         read(NodeId(5), 2, 900, 1 << 20);
-        assert_eq!((rank(&health, NodeId(4)), rank(&health, NodeId(5))), (PeerRank::Slow, PeerRank::Slow));
+        assert_eq!(
+            (rank(&health, NodeId(4)), rank(&health, NodeId(5))),
+            (PeerRank::Slow, PeerRank::Slow)
+        );
         assert_eq!((rank(&health, ONE), rank(&health, TWO)), (PeerRank::Good, PeerRank::Good));
     }
 
@@ -313,13 +341,19 @@ mod tests {
         let second = Instant::now();
 
         advance(SECOND).await;
-        assert!(!health.others_are_quicker(NodeId(2), start.elapsed()), "it may be as slow as the others");
+        assert!(
+            !health.others_are_quicker(NodeId(2), start.elapsed()),
+            "it may be as slow as the others"
+        );
 
         advance(Duration::from_millis(1)).await;
         assert!(health.others_are_quicker(NodeId(2), start.elapsed()));
 
         advance(7 * SECOND).await;
-        assert!(!health.others_are_quicker(NodeId(1), start.elapsed()), "a node is not compared with itself");
+        assert!(
+            !health.others_are_quicker(NodeId(1), start.elapsed()),
+            "a node is not compared with itself"
+        );
         assert!(!health.others_are_quicker(NodeId(2), second.elapsed()), "that was before");
     }
 }

@@ -1,14 +1,17 @@
 //! Prepares blobs in advance while many small files are written, which saves each file a request.
 //!
-//! A prepared blob is an id and a choice of storage nodes. A file may use a blob that was prepared for another name. This is safe: the commit checks rights and quotas anyway, and
-//! refuses a blob with the wrong number of replicas.
+//! A prepared blob is an id and a choice of storage nodes. A file may use a blob that was prepared
+//! for another name. This is safe: the commit checks rights and quotas anyway, and refuses a blob
+//! with the wrong number of replicas.
 
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::limit::{EAGER_CHUNK_BYTES_MAX, PREPARED_AHEAD_MAX};
 use dfs_core::refusal::Refusal;
 use dfs_core::unit::ChunkSize;
-use dfs_core::wire::metadata::{PrepareBlob, PrepareBlobs, PreparedBlob, Signer, SmallUpload, UploadedBytes};
+use dfs_core::wire::metadata::{
+    PrepareBlob, PrepareBlobs, PreparedBlob, Signer, SmallUpload, UploadedBytes,
+};
 use dfs_transport::gauge::{Gauge, GaugeGuard};
 use dfs_transport::lock::Mutex;
 use std::collections::VecDeque;
@@ -84,7 +87,11 @@ impl Run {
     }
 
     fn drop_expired_blobs(&mut self, now: Instant) {
-        while self.blobs.pop_front_if(|(_, requested_at)| now >= *requested_at + KEPT_TIME).is_some() {}
+        while self
+            .blobs
+            .pop_front_if(|(_, requested_at)| now >= *requested_at + KEPT_TIME)
+            .is_some()
+        {}
     }
 }
 
@@ -119,7 +126,8 @@ impl Stock {
         let files_per_second = run.count_file(now);
         run.drop_expired_blobs(now);
 
-        // Request only enough blobs for a quarter of a second, because unused blobs count against the user for minutes.
+        // Request only enough blobs for a quarter of a second, because unused blobs count against
+        // the user for minutes.
         let refill_size = (files_per_second / 4).min(PREPARED_AHEAD_MAX.into());
         let is_running_low = run.blobs.len() <= refill_size / 2;
         if files_per_second >= RUN_FILES_MIN && is_running_low && run.refills.value() == 0 {
@@ -140,7 +148,11 @@ impl PreparedStock {
     ///
     /// Otherwise the next files might also upload their bytes in vain.
     pub(crate) fn handle_refused(&self, error: &ClientError) {
-        if matches!(error, ClientError::Refused(Refusal::PreparedForOtherTarget)) { self.pause() } else { self.clear() }
+        if matches!(error, ClientError::Refused(Refusal::PreparedForOtherTarget)) {
+            self.pause()
+        } else {
+            self.clear()
+        }
     }
 
     /// Drops all spare blobs, and stops requesting new ones for [`PAUSE`].
@@ -153,26 +165,45 @@ impl ClientContext {
     /// Returns an id and storage nodes for a small blob, from the stock or from the leader.
     ///
     /// The [`BlobOrigin`] wraps the finished upload for its commit.
-    pub(crate) async fn prepare(&self, request: PrepareBlob) -> Result<(PreparedBlob, BlobOrigin), ClientError> {
+    pub(crate) async fn prepare(
+        &self,
+        request: PrepareBlob,
+    ) -> Result<(PreparedBlob, BlobOrigin), ClientError> {
         let kind = FileKind { signer: self.leader.signer.clone(), chunk_size: request.chunk_size };
         let requested_at = Instant::now();
         let may_use_stock = request.size <= EAGER_CHUNK_BYTES_MAX && request.replication.is_none();
-        let supply = if may_use_stock { self.prepared.0.lock().supply(&kind, requested_at) } else { Supply::Single };
+        let supply = if may_use_stock {
+            self.prepared.0.lock().supply(&kind, requested_at)
+        } else {
+            Supply::Single
+        };
 
         let subject = Subject::Upload(&request.target);
         match supply {
             Supply::Stocked(blob) => return Ok((blob, UploadedBytes::Ahead)),
             Supply::Single => {}
             Supply::Refill(spare_count, _refilling) => {
-                match self.leader.ask(&PrepareBlobs { first: request.clone(), more: spare_count }, subject).await {
-                    // A leader of release 0.1.0 cannot prepare spare blobs. Request a single blob below.
+                match self
+                    .leader
+                    .ask(&PrepareBlobs { first: request.clone(), more: spare_count }, subject)
+                    .await
+                {
+                    // A leader of release 0.1.0 cannot prepare spare blobs. Request a single blob
+                    // below.
                     Err(ClientError::Refused(Refusal::UnknownMethod)) => self.prepared.pause(),
                     Err(error) => return Err(error),
                     Ok(mut blobs) => {
-                        let own_blob = blobs.pop().ok_or(ClientError::InvalidReply("it has no blob"))?;
-                        if let Some(run) = self.prepared.0.lock().runs.iter_mut().find(|run| run.kind == kind) {
-                            run.blobs
-                                .extend(blobs.into_iter().take(spare_count.into()).map(|blob| (blob, requested_at)));
+                        let own_blob =
+                            blobs.pop().ok_or(ClientError::InvalidReply("it has no blob"))?;
+                        if let Some(run) =
+                            self.prepared.0.lock().runs.iter_mut().find(|run| run.kind == kind)
+                        {
+                            run.blobs.extend(
+                                blobs
+                                    .into_iter()
+                                    .take(spare_count.into())
+                                    .map(|blob| (blob, requested_at)),
+                            );
                         }
                         return Ok((own_blob, UploadedBytes::Small));
                     }

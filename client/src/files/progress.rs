@@ -16,12 +16,14 @@ pub trait Progress: Send + Sync {
     /// Called when `bytes` more bytes of the file are durable.
     fn advanced(&self, bytes: u64);
 
-    /// Called when the upload resumes an interrupted one. The argument says how much is already stored.
+    /// Called when the upload resumes an interrupted one. The argument says how much is already
+    /// stored.
     fn resumed(&self, _stored: &AlreadyStored) {}
 
     /// Called when the upload starts over, because an interrupted upload does not match it.
     ///
-    /// The two have the same name, but differ in size, modification time or options. The argument says how.
+    /// The two have the same name, but differ in size, modification time or options. The argument
+    /// says how.
     fn restarted(&self, _difference: UploadDifference) {}
 
     /// Called when the upload starts over, because an interrupted upload has another first chunk.

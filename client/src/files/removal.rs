@@ -1,11 +1,14 @@
 //! Deletes all files and directories whose names begin with a prefix, several at once.
 //!
-//! Each request deletes many names, and gives the inode that each name had in the listing. So a file that was replaced or moved after it
-//! was listed is kept, and so are hard links outside of the prefix.
+//! Each request deletes many names, and gives the inode that each name had in the listing. So a
+//! file that was replaced or moved after it was listed is kept, and so are hard links outside of
+//! the prefix.
 
 use crate::files::error::{ClientError, ErrorKind};
 use crate::files::tree::Tree;
-use dfs_core::limit::{CHANGES_IN_FLIGHT_MAX, DELETED_DIRECTORIES_MAX, DELETED_FILES_MAX, DELETED_NAMES_BYTES};
+use dfs_core::limit::{
+    CHANGES_IN_FLIGHT_MAX, DELETED_DIRECTORIES_MAX, DELETED_FILES_MAX, DELETED_NAMES_BYTES,
+};
 use dfs_core::name::NameBytes;
 use dfs_core::wire::metadata::{DeleteFile, ListEntry};
 use futures_util::future::join_all;
@@ -15,16 +18,19 @@ use std::collections::BTreeMap;
 /// Maximum number of batch deletions in flight. More would delay other clients.
 const FILE_REQUESTS_IN_FLIGHT_MAX: usize = 2;
 
-/// The result of [`Tree::delete_all`](crate::Tree::delete_all): how many files were deleted, and how many were not.
+/// The result of [`Tree::delete_all`](crate::Tree::delete_all): how many files were deleted, and
+/// how many were not.
 #[derive(Debug, Default)]
 pub struct Removal {
     /// Number of deleted files.
     pub files: u64,
-    /// Number of deleted directories, not counting implicit ones, which vanish with their last file.
+    /// Number of deleted directories, not counting implicit ones, which vanish with their last
+    /// file.
     pub directories: u64,
     /// Total size of the deleted files in bytes.
     pub bytes: u64,
-    /// Number of files and directories that other clients deleted, replaced or moved after they were listed.
+    /// Number of files and directories that other clients deleted, replaced or moved after they
+    /// were listed.
     pub gone: u64,
     /// Number of files and directories whose deletion failed. They may still exist.
     pub failed: u64,
@@ -48,7 +54,8 @@ impl Tree {
 
     /// Deletes all files and directories whose names begin with `prefix`, as one operation.
     ///
-    /// Files that are replaced or moved during the deletion are kept. `on_failure` is called for each entry that could not be deleted.
+    /// Files that are replaced or moved during the deletion are kept. `on_failure` is called for
+    /// each entry that could not be deleted.
     pub async fn delete_all(
         &self,
         prefix: impl Into<NameBytes>,
@@ -58,8 +65,13 @@ impl Tree {
     }
 }
 
-/// Deletes everything whose name begins with `prefix`. Implements [`Tree::delete_all`](crate::Tree::delete_all).
-async fn delete_all(tree: &Tree, prefix: NameBytes, mut on_failure: impl FnMut(&ListEntry, &ClientError)) -> Removal {
+/// Deletes everything whose name begins with `prefix`. Implements
+/// [`Tree::delete_all`](crate::Tree::delete_all).
+async fn delete_all(
+    tree: &Tree,
+    prefix: NameBytes,
+    mut on_failure: impl FnMut(&ListEntry, &ClientError),
+) -> Removal {
     let mut removal = Removal::default();
     let mut listing = tree.list(prefix);
     let mut batch = Vec::new();
@@ -83,14 +95,16 @@ async fn delete_all(tree: &Tree, prefix: NameBytes, mut on_failure: impl FnMut(&
         }
 
         // Send the batch of files when it is full, or when directories are about to be deleted.
-        let are_directories_due = is_listing_done || directories.complete.len() >= DELETED_DIRECTORIES_MAX;
+        let are_directories_due =
+            is_listing_done || directories.complete.len() >= DELETED_DIRECTORIES_MAX;
         let is_full = batch.len() == DELETED_FILES_MAX || batch_bytes >= DELETED_NAMES_BYTES;
         if is_full || (are_directories_due && !batch.is_empty()) {
             batch_bytes = 0;
             deletions.push(delete(tree, std::mem::take(&mut batch)));
         }
 
-        // Finish all file deletions before deleting directories. Each directory is then empty, and reaches the trash with its attributes.
+        // Finish all file deletions before deleting directories. Each directory is then empty, and
+        // reaches the trash with its attributes.
         let in_flight_max = if are_directories_due { 1 } else { FILE_REQUESTS_IN_FLIGHT_MAX };
         while deletions.len() >= in_flight_max
             && let Some((outcome, batch)) = deletions.next().await
@@ -99,7 +113,13 @@ async fn delete_all(tree: &Tree, prefix: NameBytes, mut on_failure: impl FnMut(&
         }
 
         if are_directories_due {
-            delete_directories(tree, std::mem::take(&mut directories.complete), &mut removal, &mut on_failure).await;
+            delete_directories(
+                tree,
+                std::mem::take(&mut directories.complete),
+                &mut removal,
+                &mut on_failure,
+            )
+            .await;
         }
     }
 
@@ -124,7 +144,9 @@ impl ListedDirectories {
     /// Adds the listing's next directory, and completes the open ones that do not contain it.
     fn enter(&mut self, directory: ListEntry) {
         let name = directory.text();
-        while let Some(finished_directory) = self.open.pop_if(|open| !name.starts_with(&open.text())) {
+        while let Some(finished_directory) =
+            self.open.pop_if(|open| !name.starts_with(&open.text()))
+        {
             self.complete.push(finished_directory);
         }
         self.open.push(directory);
@@ -155,7 +177,8 @@ async fn delete_directories(
                 return;
             }
 
-            let deletions: Vec<_> = directories.iter().map(|directory| delete(tree, vec![directory.clone()])).collect();
+            let deletions: Vec<_> =
+                directories.iter().map(|directory| delete(tree, vec![directory.clone()])).collect();
             for (outcome, batch) in join_all(deletions).await {
                 removal.count(&batch, outcome, on_failure);
             }
@@ -165,10 +188,15 @@ async fn delete_directories(
 
 /// Deletes a batch of files, or a single directory, with one request.
 ///
-/// Returns the outcome and the batch. The outcome has true for each deleted entry, and false for each entry that was already gone.
-async fn delete(tree: &Tree, batch: Vec<ListEntry>) -> (Result<Vec<bool>, ClientError>, Vec<ListEntry>) {
+/// Returns the outcome and the batch. The outcome has true for each deleted entry, and false for
+/// each entry that was already gone.
+async fn delete(
+    tree: &Tree,
+    batch: Vec<ListEntry>,
+) -> (Result<Vec<bool>, ClientError>, Vec<ListEntry>) {
     if let [ListEntry::Directory(info)] = &batch[..] {
-        // If another client has added an entry meanwhile, the directory stays until it is empty again.
+        // If another client has added an entry meanwhile, the directory stays until it is empty
+        // again.
         return match tree.remove_directory(info.name.clone(), true, Some(info.inode)).await {
             Err(ClientError::NotFound { .. }) => (Ok(vec![false]), batch),
             outcome => (outcome.map(|()| vec![true]), batch),
@@ -176,7 +204,9 @@ async fn delete(tree: &Tree, batch: Vec<ListEntry>) -> (Result<Vec<bool>, Client
     }
 
     let to_deletion = |entry: &ListEntry| match entry {
-        ListEntry::File(info) => Some(DeleteFile { path: info.name.clone().into(), expected: Some(info.inode) }),
+        ListEntry::File(info) => {
+            Some(DeleteFile { path: info.name.clone().into(), expected: Some(info.inode) })
+        }
         ListEntry::Directory(_) => None,
     };
     let files = batch.iter().filter_map(to_deletion).collect();

@@ -1,10 +1,13 @@
 //! Sessions, in which a client locks files and keeps unlinked files alive.
 //!
-//! A session expires if its client does not renew it within the lease. The client may not notice that, so every change that depends on
-//! a lock names its session: [`Tree::in_session`](crate::Tree::in_session), [`FileWriter::in_session`](crate::FileWriter::in_session).
+//! A session expires if its client does not renew it within the lease. The client may not notice
+//! that, so every change that depends on a lock names its session:
+//! [`Tree::in_session`](crate::Tree::in_session),
+//! [`FileWriter::in_session`](crate::FileWriter::in_session).
 //!
-//! If a request finds its session expired, the client tries to resume the session and sends the request again. So locks survive a network outage, unless
-//! another client used the files or a change failed meanwhile ([`Session::record_failure`]).
+//! If a request finds its session expired, the client tries to resume the session and sends the
+//! request again. So locks survive a network outage, unless another client used the files or a
+//! change failed meanwhile ([`Session::record_failure`]).
 
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, ErrorKind, Subject};
@@ -12,8 +15,8 @@ use dfs_core::id::{InodeId, Revision, SessionId};
 use dfs_core::limit::{CHECKED_INODES_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    ClaimInfo, ClaimOutcome, EndSession, FindConflict, FindUnchanged, FindUnlinked, ListClaims, ListSessions, Lock,
-    OpenSession, RenewSession, ResumeSession, SessionInfo, SetClaim,
+    ClaimInfo, ClaimOutcome, EndSession, FindConflict, FindUnchanged, FindUnlinked, ListClaims,
+    ListSessions, Lock, OpenSession, RenewSession, ResumeSession, SessionInfo, SetClaim,
 };
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -32,11 +35,13 @@ pub struct Sessions<'c>(pub(crate) &'c Arc<ClientContext>);
 pub struct Session {
     client: Arc<ClientContext>,
     id: SessionId,
-    /// The sequence number of the last [`SetClaim`] in each slot. Claims in one slot run one at a time.
+    /// The sequence number of the last [`SetClaim`] in each slot. Claims in one slot run one at a
+    /// time.
     slots: [Mutex<u64>; SESSION_SLOTS],
 }
 
-/// The sessions that a client believes to be open, each with its number of failed changes since the last renewal.
+/// The sessions that a client believes to be open, each with its number of failed changes since the
+/// last renewal.
 #[derive(Debug, Default)]
 pub(crate) struct OwnSessions(dfs_transport::lock::Mutex<BTreeMap<SessionId, u64>>);
 
@@ -72,7 +77,9 @@ impl ClientContext {
     {
         loop {
             match (ask().await, session) {
-                (Err(ClientError::Refused(Refusal::SessionEnded)), Some(session)) => self.resume(session).await?,
+                (Err(ClientError::Refused(Refusal::SessionEnded)), Some(session)) => {
+                    self.resume(session).await?
+                }
                 (reply, _) => return reply,
             }
         }
@@ -86,8 +93,11 @@ impl ClientContext {
             if self.sessions.failures(session) == Some(0) {
                 match self.leader.ask(&ResumeSession { session }, Subject::Cluster).await {
                     Ok(()) if self.sessions.failures(session) == Some(0) => return Ok(()),
-                    // A change has failed meanwhile, so end the session again. If that request fails too, the session expires.
-                    Ok(()) => drop(self.leader.ask(&EndSession { session }, Subject::Cluster).await),
+                    // A change has failed meanwhile, so end the session again. If that request
+                    // fails too, the session expires.
+                    Ok(()) => {
+                        drop(self.leader.ask(&EndSession { session }, Subject::Cluster).await)
+                    }
                     Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
                     Err(_) => {}
                 }
@@ -128,7 +138,12 @@ impl Sessions<'_> {
     pub async fn find_unlinked(self, inodes: &[InodeId]) -> Result<Vec<InodeId>, ClientError> {
         let mut unlinked = Vec::new();
         for inodes in inodes.chunks(CHECKED_INODES_MAX) {
-            unlinked.extend(self.0.leader.ask(&FindUnlinked { inodes: inodes.to_vec() }, Subject::Cluster).await?);
+            unlinked.extend(
+                self.0
+                    .leader
+                    .ask(&FindUnlinked { inodes: inodes.to_vec() }, Subject::Cluster)
+                    .await?,
+            );
         }
         Ok(unlinked)
     }
@@ -182,17 +197,22 @@ impl Session {
     pub async fn renew(&self) -> Result<Duration, ClientError> {
         let client = &self.client;
         let request = RenewSession { session: self.id };
-        let failures = client.sessions.failures(self.id).ok_or(ClientError::Refused(Refusal::SessionEnded))?;
-        let lease = client.in_session(Some(self.id), || client.leader.ask(&request, Subject::Cluster)).await?;
+        let failures =
+            client.sessions.failures(self.id).ok_or(ClientError::Refused(Refusal::SessionEnded))?;
+        let lease = client
+            .in_session(Some(self.id), || client.leader.ask(&request, Subject::Cluster))
+            .await?;
 
-        // The session has survived the earlier failures, so forget them, unless another change failed during the renewal.
+        // The session has survived the earlier failures, so forget them, unless another change
+        // failed during the renewal.
         client.sessions.clear_failures(self.id, failures);
         Ok(lease)
     }
 
     /// Records that a change under this session's locks failed or was dropped.
     ///
-    /// If the session turns out to have expired, it is not resumed, because its programs could not tell which of their changes took effect.
+    /// If the session turns out to have expired, it is not resumed, because its programs could not
+    /// tell which of their changes took effect.
     pub fn record_failure(&self) {
         self.client.sessions.record_failure(self.id);
     }
@@ -201,12 +221,19 @@ impl Session {
     ///
     /// An empty list holds the file without locking it. `None` releases the file.
     ///
-    /// A call that fails or is cancelled may still take effect, until the next call for the same file returns.
-    pub async fn claim(&self, inode: InodeId, locks: Option<Vec<Lock>>) -> Result<ClaimOutcome, ClientError> {
+    /// A call that fails or is cancelled may still take effect, until the next call for the same
+    /// file returns.
+    pub async fn claim(
+        &self,
+        inode: InodeId,
+        locks: Option<Vec<Lock>>,
+    ) -> Result<ClaimOutcome, ClientError> {
         let mut number = self.slots[SetClaim::slot(inode)].lock().await;
         *number += 1;
         let request = SetClaim { session: self.id, inode, number: *number, locks };
-        self.client.in_session(Some(self.id), || self.client.leader.ask(&request, Subject::Cluster)).await
+        self.client
+            .in_session(Some(self.id), || self.client.leader.ask(&request, Subject::Cluster))
+            .await
     }
 }
 

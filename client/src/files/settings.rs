@@ -8,18 +8,22 @@ use std::time::Duration;
 
 /// A client's timeouts, bandwidth limit and local address.
 ///
-/// A transfer never times out while it makes progress. Time in which the client's process is suspended does not count. Timeouts for silent peers grow with the round-trip time.
+/// A transfer never times out while it makes progress. Time in which the client's process is
+/// suspended does not count. Timeouts for silent peers grow with the round-trip time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientSettings {
     /// Local address from which the client sends. `None` chooses any free port.
     pub listen: Option<SocketAddr>,
-    /// The cluster's id. If set, the client refuses other clusters even if they share its certificate authority.
+    /// The cluster's id. If set, the client refuses other clusters even if they share its
+    /// certificate authority.
     pub cluster: Option<ClusterId>,
     /// The maximum UDP payload to try, in bytes. `None` uses the default of the transport.
     pub max_udp_payload: Option<u16>,
-    /// If true, chunks travel in large packets wherever the storage node and the path allow it. That needs less CPU time.
+    /// If true, chunks travel in large packets wherever the storage node and the path allow it.
+    /// That needs less CPU time.
     pub large_packets: bool,
-    /// The maximum number of threads that transfer chunks, including the caller's. `None` is one for each core, at most four.
+    /// The maximum number of threads that transfer chunks, including the caller's. `None` is one
+    /// for each core, at most four.
     pub threads: Option<usize>,
     /// Limit on the file data that all transfers together move per second, in each direction.
     pub bytes_per_second_max: Option<NonZeroU64>,
@@ -27,21 +31,24 @@ pub struct ClientSettings {
     pub connect_timeout: Duration,
     /// How long a failed request to the metadata leader is retried.
     ///
-    /// There is always at least one retry. A leader that needs longer for a request sends keep-alives, and the client waits. An upload also fails after this time if writes of the same
-    /// group of chunks keep failing.
+    /// There is always at least one retry. A leader that needs longer for a request sends
+    /// keep-alives, and the client waits. An upload also fails after this time if writes of the
+    /// same group of chunks keep failing.
     pub operation_timeout: Duration,
     /// How long to retry a request while too few storage nodes are available for a write.
     pub too_few_nodes_timeout: Duration,
     /// How long a request waits for the cluster to free space in a quota's full trash.
     pub trash_timeout: Duration,
-    /// How long a commit waits for the repair of its chunks' lost replicas, if repair makes no progress.
+    /// How long a commit waits for the repair of its chunks' lost replicas, if repair makes no
+    /// progress.
     pub repair_timeout: Duration,
     /// How long a storage node may be silent during a write before the client uses another node.
     ///
-    /// The client also replaces a node whose transfer makes no progress for this time while other nodes are faster.
+    /// The client also replaces a node whose transfer makes no progress for this time while other
+    /// nodes are faster.
     ///
-    /// Each time the client replaces a node for the same chunks, the limit doubles, up to `stall_timeout`. So the
-    /// client stops switching when all nodes are slow.
+    /// Each time the client replaces a node for the same chunks, the limit doubles, up to
+    /// `stall_timeout`. So the client stops switching when all nodes are slow.
     pub write_patience: Duration,
     /// How long a read may make no progress before it fails. Also the upper limit for
     /// `write_patience`.
@@ -50,7 +57,8 @@ pub struct ClientSettings {
     ///
     /// Usually the client does so earlier, after a multiple of the time that recent reads took.
     pub read_patience: Duration,
-    /// How long to retry all replicas of a chunk before the read fails. They are tried at least twice.
+    /// How long to retry all replicas of a chunk before the read fails. They are tried at least
+    /// twice.
     pub read_timeout: Duration,
 }
 

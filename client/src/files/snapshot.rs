@@ -10,15 +10,17 @@ use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    ChangeSnapshot, CreateSnapshot, DiffSnapshots, Difference, EntryPage, FileTarget, ListInSnapshot, ListRoots,
-    ListSnapshots, Once, OpenInSnapshot, OpenedEntry, PrepareSnapshots, RootInfo, RootReadiness, SetSnapshotSchedule,
-    SnapshotAction, SnapshotInfo, SnapshotRefusal, SnapshotSchedule,
+    ChangeSnapshot, CreateSnapshot, DiffSnapshots, Difference, EntryPage, FileTarget,
+    ListInSnapshot, ListRoots, ListSnapshots, Once, OpenInSnapshot, OpenedEntry, PrepareSnapshots,
+    RootInfo, RootReadiness, SetSnapshotSchedule, SnapshotAction, SnapshotInfo, SnapshotRefusal,
+    SnapshotSchedule,
 };
 
 /// Maximum number of tries for a comparison, which restarts if snapshots are deleted meanwhile.
 const DIFF_TRIES_MAX: u32 = 5;
 
-/// The operations on the snapshots of one directory. See [`Client::snapshots`](crate::Client::snapshots).
+/// The operations on the snapshots of one directory. See
+/// [`Client::snapshots`](crate::Client::snapshots).
 #[derive(Clone, Debug)]
 pub struct Snapshots {
     pub(crate) tree: Tree,
@@ -39,21 +41,32 @@ pub enum SnapshotError {
 
 impl Tree {
     /// Like [`Tree::open`], for an inode in a snapshot.
-    pub async fn open_in_snapshot(&self, request: &OpenInSnapshot) -> Result<OpenedEntry, ClientError> {
+    pub async fn open_in_snapshot(
+        &self,
+        request: &OpenInSnapshot,
+    ) -> Result<OpenedEntry, ClientError> {
         self.client.leader.ask(request, Subject::Cluster).await
     }
 
     /// Like [`Tree::list_level_page`], for a directory's inode in a snapshot.
-    pub async fn list_in_snapshot(&self, request: ListInSnapshot) -> Result<EntryPage, ClientError> {
+    pub async fn list_in_snapshot(
+        &self,
+        request: ListInSnapshot,
+    ) -> Result<EntryPage, ClientError> {
         listing::page(&self.client, request, |request| &mut request.after).await
     }
 
     /// Implements [`Snapshots::list`].
-    pub(crate) async fn snapshots_of(&self, directory: &FileTarget) -> Result<Vec<SnapshotInfo>, ClientError> {
+    pub(crate) async fn snapshots_of(
+        &self,
+        directory: &FileTarget,
+    ) -> Result<Vec<SnapshotInfo>, ClientError> {
         let mut snapshots: Vec<SnapshotInfo> = Vec::new();
         loop {
-            let request =
-                ListSnapshots { directory: directory.clone(), after: snapshots.last().map(|last| last.number) };
+            let request = ListSnapshots {
+                directory: directory.clone(),
+                after: snapshots.last().map(|last| last.number),
+            };
             match self.client.leader.ask(&request, Subject::File(directory)).await? {
                 page if page.is_empty() => return Ok(snapshots),
                 page => snapshots.extend(page),
@@ -61,7 +74,8 @@ impl Tree {
         }
     }
 
-    /// Implements [`Snapshots::diff`]. Returns `None` if the differences need more than `bytes_max` of memory.
+    /// Implements [`Snapshots::diff`]. Returns `None` if the differences need more than `bytes_max`
+    /// of memory.
     pub(crate) async fn differences(
         &self,
         directory: &FileTarget,
@@ -130,12 +144,14 @@ impl Snapshots {
         self.directory.clone().map_or(FileTarget::Inode(InodeId::ROOT), Into::into)
     }
 
-    /// Takes a snapshot. Before the first snapshot of a directory, the cluster checks the hard links in it.
+    /// Takes a snapshot. Before the first snapshot of a directory, the cluster checks the hard
+    /// links in it.
     ///
     /// # Errors
     /// The request fails, or a file in the directory has a hard link outside of it.
     pub async fn create(&self, name: &str) -> Result<SnapshotInfo, SnapshotError> {
-        self.ask_when_ready(CreateSnapshot { directory: self.target(), name: name.to_owned() }).await
+        self.ask_when_ready(CreateSnapshot { directory: self.target(), name: name.to_owned() })
+            .await
     }
 
     /// Takes a snapshot from which a rollback can be undone. Its name includes the current time.
@@ -144,7 +160,8 @@ impl Snapshots {
     /// As for [`Snapshots::create`].
     pub async fn create_before_rollback(&self) -> Result<SnapshotInfo, SnapshotError> {
         let now = self.tree.client.world.wall_clock.now();
-        self.create(&format!("before-restore-{}.{:03}", SnapshotInfo::name_at(now), now.0 % 1000)).await
+        self.create(&format!("before-restore-{}.{:03}", SnapshotInfo::name_at(now), now.0 % 1000))
+            .await
     }
 
     /// Replaces the schedule. Setting an empty schedule keeps the existing snapshots.
@@ -156,7 +173,10 @@ impl Snapshots {
     }
 
     /// Sends a request. If the directory's hard links are unchecked, has them checked and retries.
-    async fn ask_when_ready<R: Clone>(&self, request: R) -> Result<<Once<R> as Request>::Reply, SnapshotError>
+    async fn ask_when_ready<R: Clone>(
+        &self,
+        request: R,
+    ) -> Result<<Once<R> as Request>::Reply, SnapshotError>
     where
         Once<R>: Request,
     {
@@ -165,7 +185,9 @@ impl Snapshots {
 
         loop {
             match client.ask_once(&request, Subject::File(&directory)).await {
-                Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::LinksUnchecked))) => self.prepare().await?,
+                Err(ClientError::Refused(Refusal::Snapshot(SnapshotRefusal::LinksUnchecked))) => {
+                    self.prepare().await?
+                }
                 reply => return Ok(reply?),
             }
         }
@@ -178,7 +200,9 @@ impl Snapshots {
             match self.tree.client.leader.ask(&request, Subject::File(&request.directory)).await? {
                 RootReadiness::Checking => {}
                 RootReadiness::Ready => return Ok(()),
-                RootReadiness::CrossingLinks(names) => return Err(SnapshotError::CrossingLinks(names)),
+                RootReadiness::CrossingLinks(names) => {
+                    return Err(SnapshotError::CrossingLinks(names));
+                }
             }
         }
     }

@@ -39,13 +39,16 @@ pub trait Source: Send {
     /// Returns the next bytes of the source: at least 1 and at most `max`, or none at the end.
     ///
     /// # Errors
-    /// The source cannot be read. The upload fails with [`ClientError::Source`](crate::ClientError::Source), or with
-    /// [`ClientError::SourceChanged`](crate::ClientError::SourceChanged) if the error wraps a [`SourceChanged`].
+    /// The source cannot be read. The upload fails with
+    /// [`ClientError::Source`](crate::ClientError::Source), or with
+    /// [`ClientError::SourceChanged`](crate::ClientError::SourceChanged) if the error wraps a
+    /// [`SourceChanged`].
     fn read(&mut self, max: usize) -> impl Future<Output = io::Result<Bytes>> + Send;
 
     /// Makes the source skip its holes, and returns the ranges that contain data.
     ///
-    /// From then on, `size` and `read` cover only the data. Returns `None` if the source has no known holes. An upload may call this once, before the first read.
+    /// From then on, `size` and `read` cover only the data. Returns `None` if the source has no
+    /// known holes. An upload may call this once, before the first read.
     ///
     /// # Errors
     /// The same as for [`Source::read`].
@@ -82,8 +85,8 @@ impl From<SourceChanged> for io::Error {
 
 /// Uploads a regular file, up to the size that it had when it was opened.
 ///
-/// The upload fails if these bytes change while they are read. A pseudo file that reports a wrong size, such as `/proc/cpuinfo`, is read to its end. A sparse
-/// file keeps its holes.
+/// The upload fails if these bytes change while they are read. A pseudo file that reports a wrong
+/// size, such as `/proc/cpuinfo`, is read to its end. A sparse file keeps its holes.
 #[derive(Debug)]
 pub struct FileSource {
     reader: PipeSource<File>,
@@ -91,7 +94,8 @@ pub struct FileSource {
     /// The size in bytes, or `None` if the file system does not know it.
     size: Option<u64>,
     modified: Option<SystemTime>,
-    /// When the file or its metadata last changed, in seconds and nanoseconds. Programs cannot set this time.
+    /// When the file or its metadata last changed, in seconds and nanoseconds. Programs cannot set
+    /// this time.
     ctime: (i64, i64),
     mode: u32,
     /// True if the file uses so little space that it may have holes.
@@ -123,7 +127,11 @@ impl FileSource {
     ///
     /// # Errors
     /// The same as for [`FileSource::open`].
-    pub async fn open_with(scope: &Scope, path: &Path, options: OpenOptions) -> io::Result<FileSource> {
+    pub async fn open_with(
+        scope: &Scope,
+        path: &Path,
+        options: OpenOptions,
+    ) -> io::Result<FileSource> {
         let owned_path = path.to_owned();
         let (file, metadata) = scope
             .blocking(move || {
@@ -141,7 +149,8 @@ impl FileSource {
 
         let mut reader = PipeSource::new(scope, file);
         let has_size = !may_be_pseudo(&metadata) || reader.has_size(&metadata).await?;
-        let data = if metadata.len() > 0 { vec![FileSpan::from(0..metadata.len())] } else { Vec::new() };
+        let data =
+            if metadata.len() > 0 { vec![FileSpan::from(0..metadata.len())] } else { Vec::new() };
         let unallocated_bytes = metadata.len().saturating_sub(metadata.blocks() * STAT_BLOCK_BYTES);
 
         Ok(FileSource {
@@ -165,7 +174,10 @@ impl FileSource {
     /// Returns `None` if the local file system records no modification times.
     #[must_use]
     pub fn attributes(&self) -> Option<FileAttributes> {
-        Some(FileAttributes { mode: Some(self.mode.into()), ..FileTime::from(self.modified?).into() })
+        Some(FileAttributes {
+            mode: Some(self.mode.into()),
+            ..FileTime::from(self.modified?).into()
+        })
     }
 
     fn changed_error(&self) -> io::Error {
@@ -190,11 +202,13 @@ impl FileSource {
             Ordering::Less => false,
             Ordering::Equal if metadata.modified().ok() != self.modified => false,
             Ordering::Equal if (metadata.ctime(), metadata.ctime_nsec()) == self.ctime => true,
-            // Read the file again and compare checksums. The change may be a harmless `chmod` or append, but a program may also have
-            // overwritten bytes and then restored the modification time.
+            // Read the file again and compare checksums. The change may be a harmless `chmod` or
+            // append, but a program may also have overwritten bytes and then restored the
+            // modification time.
             Ordering::Equal | Ordering::Greater => {
                 let data = self.data.clone();
-                self.reader.with_reader(move |file| crc_of(file, &data, size)).await? == Some(self.crc)
+                self.reader.with_reader(move |file| crc_of(file, &data, size)).await?
+                    == Some(self.crc)
             }
         };
 
@@ -204,14 +218,16 @@ impl FileSource {
 
 /// Returns true if this may be a pseudo file in `/proc` or `/sys`.
 ///
-/// These files use no disk space, and most report a size of zero or one page, whatever they contain.
+/// These files use no disk space, and most report a size of zero or one page, whatever they
+/// contain.
 fn may_be_pseudo(metadata: &Metadata) -> bool {
     metadata.len() == 0 || (metadata.len() <= PSEUDO_SIZE_MAX && metadata.blocks() == 0)
 }
 
 /// Returns the CRC32C of the ranges `data` of a file.
 ///
-/// Returns `None` if the holes around these ranges, up to offset `size`, no longer contain only zeros.
+/// Returns `None` if the holes around these ranges, up to offset `size`, no longer contain only
+/// zeros.
 fn crc_of(file: &mut File, data: &[FileSpan], size: u64) -> io::Result<Option<u32>> {
     file.rewind()?;
     let mut position = 0;
@@ -251,7 +267,8 @@ impl Source for FileSource {
         if span.offset != self.position {
             self.reader.with_reader(move |file| file.seek(SeekFrom::Start(span.offset))).await?;
         }
-        let bytes = self.reader.read(usize::try_from(span.length).unwrap_or(usize::MAX).min(max)).await?;
+        let bytes =
+            self.reader.read(usize::try_from(span.length).unwrap_or(usize::MAX).min(max)).await?;
         if bytes.is_empty() {
             // The file was truncated.
             return Err(self.changed_error());
@@ -340,7 +357,8 @@ impl<R: Read + Send + 'static> PipeSource<R> {
         &mut self,
         work: impl FnOnce(&mut R) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        // The reader is missing if an earlier read was cancelled, because its task never gave the reader back.
+        // The reader is missing if an earlier read was cancelled, because its task never gave the
+        // reader back.
         let mut reader = self.reader.take().ok_or(io::ErrorKind::Interrupted)?;
 
         let (reader, outcome) = self
@@ -359,7 +377,8 @@ impl<R: Read + Send + 'static> PipeSource<R> {
 impl PipeSource<File> {
     /// Reads the file's first bytes, and returns true if its reported size can be trusted.
     ///
-    /// The bytes are fetched with one large read, because some files in `/proc` return nothing at any offset but zero.
+    /// The bytes are fetched with one large read, because some files in `/proc` return nothing at
+    /// any offset but zero.
     async fn has_size(&mut self, metadata: &Metadata) -> io::Result<bool> {
         let size = metadata.len();
         let bytes_read = self.read_ahead().await? as u64;
@@ -367,7 +386,8 @@ impl PipeSource<File> {
             return Ok(true);
         }
 
-        // The sizes disagree. If the metadata has changed too, this is an ordinary file that is being written.
+        // The sizes disagree. If the metadata has changed too, this is an ordinary file that is
+        // being written.
         let new_metadata = self.with_reader(|file| file.metadata()).await?;
         Ok(new_metadata.len() != size || new_metadata.modified().ok() != metadata.modified().ok())
     }
@@ -455,7 +475,8 @@ mod tests {
             let mut source = FileSource::open(&world.scope, file.path()).await.unwrap();
             source.read(100).await.unwrap();
 
-            // Wait for a new modification time: file system clocks tick only every few milliseconds.
+            // Wait for a new modification time: file system clocks tick only every few
+            // milliseconds.
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             std::fs::write(file.path(), content).unwrap();
 
@@ -480,7 +501,9 @@ mod tests {
             }
             file.as_file().set_modified(modified).unwrap();
 
-            let read = drain(&mut source).await.map_err(|error| error.downcast::<SourceChanged>().unwrap());
+            let read = drain(&mut source)
+                .await
+                .map_err(|error| error.downcast::<SourceChanged>().unwrap());
             assert_eq!(read.is_err(), changes_content, "{read:?}");
         }
     }
@@ -492,7 +515,10 @@ mod tests {
             let file = tempfile::NamedTempFile::new().unwrap();
             file.as_file().write_all_at(b"data", 1 << 20).unwrap();
             let mut source = FileSource::open(&world.scope, file.path()).await.unwrap();
-            assert_eq!(source.skip_holes().await.unwrap().unwrap().data, [FileSpan { offset: 1 << 20, length: 4 }]);
+            assert_eq!(
+                source.skip_holes().await.unwrap().unwrap().data,
+                [FileSpan { offset: 1 << 20, length: 4 }]
+            );
 
             file.as_file().write_all_at(&[fills_hole.into()], 5).unwrap();
             file.as_file().set_len(2 << 20).unwrap();

@@ -30,7 +30,8 @@ impl SparseLayout {
     pub(crate) fn of_file(file: &mut File, size: u64) -> io::Result<SparseLayout> {
         let mut position = 0;
         let holes = std::iter::from_fn(|| {
-            let start = seek(&*file, SeekFrom::Hole(position)).ok().filter(|start| *start < size)?;
+            let start =
+                seek(&*file, SeekFrom::Hole(position)).ok().filter(|start| *start < size)?;
             let end = next_data(file, start).ok()?.min(size);
             // Always advance, even if another program filled the hole between the two seeks.
             position = end.max(start + 1);
@@ -53,19 +54,25 @@ impl SparseLayout {
             }
         }
 
-        let mut holes: Vec<FileSpan> =
-            largest.into_iter().map(|Reverse((length, offset))| FileSpan { offset, length }).collect();
+        let mut holes: Vec<FileSpan> = largest
+            .into_iter()
+            .map(|Reverse((length, offset))| FileSpan { offset, length })
+            .collect();
         holes.sort_by_key(|hole| hole.offset);
 
         // Each data range runs from the end of one hole to the start of the next.
         let starts = [0].into_iter().chain(holes.iter().map(|hole| hole.end()));
         let ends = holes.iter().map(|hole| hole.offset).chain([size]);
-        let data = starts.zip(ends).filter(|(start, end)| start < end).map(|(start, end)| (start..end).into());
+        let data = starts
+            .zip(ends)
+            .filter(|(start, end)| start < end)
+            .map(|(start, end)| (start..end).into());
         SparseLayout { size, data: data.collect() }
     }
 }
 
-/// A local copy of a file, which [`Client::verified_prefix`](crate::Client::verified_prefix) reads from its beginning.
+/// A local copy of a file, which [`Client::verified_prefix`](crate::Client::verified_prefix) reads
+/// from its beginning.
 pub trait LocalCopy: Read + Send + 'static {
     /// Skips at most `max` bytes of a hole at the current position, and returns their number.
     ///
@@ -83,7 +90,8 @@ impl<T: AsRef<[u8]> + Send + 'static> LocalCopy for Cursor<T> {}
 impl LocalCopy for File {
     fn skip_hole(&mut self, max: u64) -> io::Result<u64> {
         let position = self.stream_position()?;
-        let length = next_data(self, position).map_or(0, |data| data.saturating_sub(position).min(max));
+        let length =
+            next_data(self, position).map_or(0, |data| data.saturating_sub(position).min(max));
         self.seek(io::SeekFrom::Start(position + length))?;
         Ok(length)
     }

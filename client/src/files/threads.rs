@@ -1,7 +1,8 @@
 //! Spreads fast transfers over several threads, each with a QUIC endpoint of its own.
 //!
-//! One endpoint encrypts and sends all its packets on one core. Extra threads start only while several large, fast transfers run
-//! at once. So a short command needs no extra handshakes, and a slow link gets no extra connections.
+//! One endpoint encrypts and sends all its packets on one core. Extra threads start only while
+//! several large, fast transfers run at once. So a short command needs no extra handshakes, and a
+//! slow link gets no extra connections.
 
 use crate::files::context::ClientContext;
 use crate::files::error::TransferFailure;
@@ -42,7 +43,11 @@ impl ThreadTraffic {
     pub(crate) fn of(endpoint: &Endpoint) -> ThreadTraffic {
         let (sent_bytes, received_bytes) = endpoint.traffic().bytes();
         let (large_sent, large_received) = endpoint.large_packet_traffic().bytes();
-        ThreadTraffic { sent_bytes, received_bytes, large_packet_bytes: large_sent + large_received }
+        ThreadTraffic {
+            sent_bytes,
+            received_bytes,
+            large_packet_bytes: large_sent + large_received,
+        }
     }
 }
 
@@ -73,7 +78,8 @@ struct ThreadLoad {
 /// A thread for transfers, in addition to the client's own.
 #[derive(Debug)]
 struct ExtraThread {
-    /// A clone of the client that uses this thread's endpoint. It sends no requests to metadata nodes.
+    /// A clone of the client that uses this thread's endpoint. It sends no requests to metadata
+    /// nodes.
     client: Arc<ClientContext>,
     thread: TaskThread,
 }
@@ -82,7 +88,8 @@ impl ExtraThread {
     fn start(client: &ClientContext, number: usize) -> io::Result<ExtraThread> {
         let thread = client.world.scope.thread(&format!("transfers-{number}"))?;
         let world = World { scope: thread.enter(Clone::clone), ..client.world.clone() };
-        let endpoint = thread.enter(|_| client.endpoint.sibling(&world)).map_err(io::Error::other)?;
+        let endpoint =
+            thread.enter(|_| client.endpoint.sibling(&world)).map_err(io::Error::other)?;
 
         let peers = endpoint.peers();
         let threads = Arc::default();
@@ -97,16 +104,23 @@ impl Threads {
     /// Returns the thread with the fewest transfers. Starts another one if all are busy.
     fn choose(&mut self, client: &ClientContext) -> &mut ThreadLoad {
         let should_spread = self.fast_transfers >= FAST_TRANSFERS_MIN;
-        if should_spread && self.unstarted > 0 && self.loads.iter().all(|load| load.transfers.value() > 0) {
+        if should_spread
+            && self.unstarted > 0
+            && self.loads.iter().all(|load| load.transfers.value() > 0)
+        {
             self.unstarted -= 1;
             match ExtraThread::start(client, self.loads.len() + 1) {
-                Ok(thread) => self.loads.push(ThreadLoad { thread: Some(Arc::new(thread)), ..ThreadLoad::default() }),
+                Ok(thread) => self
+                    .loads
+                    .push(ThreadLoad { thread: Some(Arc::new(thread)), ..ThreadLoad::default() }),
                 Err(error) => tracing::warn!(%error, "cannot start another thread for transfers"),
             }
         }
 
         let candidates = self.loads.iter_mut().take(if should_spread { usize::MAX } else { 1 });
-        candidates.min_by_key(|load| (load.transfers.value(), load.bytes)).expect("a client has its own thread")
+        candidates
+            .min_by_key(|load| (load.transfers.value(), load.bytes))
+            .expect("a client has its own thread")
     }
 }
 
@@ -115,13 +129,24 @@ impl TransferThreads {
     ///
     /// The default is one for each core, up to [`THREADS_DEFAULT_MAX`].
     pub(crate) fn new(world: &World, threads: Option<usize>) -> TransferThreads {
-        let unstarted = threads.unwrap_or_else(|| world.scope.cores().min(THREADS_DEFAULT_MAX)).saturating_sub(1);
-        TransferThreads(Mutex::new(Threads { unstarted, loads: vec![ThreadLoad::default()], fast_transfers: 0 }))
+        let unstarted = threads
+            .unwrap_or_else(|| world.scope.cores().min(THREADS_DEFAULT_MAX))
+            .saturating_sub(1);
+        TransferThreads(Mutex::new(Threads {
+            unstarted,
+            loads: vec![ThreadLoad::default()],
+            fast_transfers: 0,
+        }))
     }
 
     /// Returns the endpoints of the extra threads.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
-        self.0.lock().loads.iter().filter_map(|load| Some(load.thread.as_ref()?.client.endpoint.clone())).collect()
+        self.0
+            .lock()
+            .loads
+            .iter()
+            .filter_map(|load| Some(load.thread.as_ref()?.client.endpoint.clone()))
+            .collect()
     }
 }
 
@@ -132,7 +157,9 @@ impl ClientContext {
     pub(crate) async fn spread<T: Send + 'static>(
         &self,
         bytes: u32,
-        transfer: impl for<'a> FnOnce(&'a ClientContext) -> BoxFuture<'a, Result<T, TransferFailure>> + Send + 'static,
+        transfer: impl for<'a> FnOnce(&'a ClientContext) -> BoxFuture<'a, Result<T, TransferFailure>>
+        + Send
+        + 'static,
     ) -> Result<T, TransferFailure> {
         if bytes < SPREAD_BYTES_MIN {
             return transfer(self).await;
@@ -150,13 +177,15 @@ impl ClientContext {
             None => transfer(self).await,
             Some(extra_thread) => {
                 let client = extra_thread.client.clone();
-                let task =
-                    extra_thread.thread.enter(|scope| scope.spawn_request(async move { transfer(&client).await }));
+                let task = extra_thread
+                    .thread
+                    .enter(|scope| scope.spawn_request(async move { transfer(&client).await }));
                 task.owned().await.unwrap_or(Err(TransferFailure::Stalled))
             }
         }?;
 
-        let is_fast = f64::from(bytes) >= FAST_BYTES_PER_SECOND * started_at.elapsed().as_secs_f64();
+        let is_fast =
+            f64::from(bytes) >= FAST_BYTES_PER_SECOND * started_at.elapsed().as_secs_f64();
         let count = &mut self.threads.0.lock().fast_transfers;
         // A slow transfer only halves the count, because it may just have waited for a disk.
         *count = if is_fast { (*count + 1).min(FAST_TRANSFERS_MAX) } else { *count / 2 };

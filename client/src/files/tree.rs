@@ -12,11 +12,12 @@ use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AttributeChange, ChangeOwner, DeleteFile, DeleteFiles, DeletedPage, DirectoryInfo, EntryPage, ExchangeNames,
-    ExtendedChange, Extent, ExtentList, FileAttributes, FileInfo, FilePath, FileTarget, FindEntry, FoundEntry,
-    GroupPage, ListDeleted, ListEntry, ListFiles, ListLevel, ListUploads, LocateGroups, MakeDirectory, MakeLink,
-    MoveName, MovedName, Once, OpenEntry, OpenedEntry, Purge, Purged, RemoveDirectory, Replication, RequestKey,
-    ReserveInodes, SetAttributes, SetReplication, ShowReplication, StatFile, UploadList,
+    AttributeChange, ChangeOwner, DeleteFile, DeleteFiles, DeletedPage, DirectoryInfo, EntryPage,
+    ExchangeNames, ExtendedChange, Extent, ExtentList, FileAttributes, FileInfo, FilePath,
+    FileTarget, FindEntry, FoundEntry, GroupPage, ListDeleted, ListEntry, ListFiles, ListLevel,
+    ListUploads, LocateGroups, MakeDirectory, MakeLink, MoveName, MovedName, Once, OpenEntry,
+    OpenedEntry, Purge, Purged, RemoveDirectory, Replication, RequestKey, ReserveInodes,
+    SetAttributes, SetReplication, ShowReplication, StatFile, UploadList,
 };
 use std::ops::Range;
 use std::sync::Arc;
@@ -72,14 +73,18 @@ impl Tree {
 
         let call = async {
             let key = client.new_key().await?;
-            let request = RequestKey { operation: self.operation.unwrap_or(key.operation), session, ..key }.of(request);
+            let request =
+                RequestKey { operation: self.operation.unwrap_or(key.operation), session, ..key }
+                    .of(request);
             let request = &request;
             client.in_session(session, move || client.leader.ask(request, subject)).await
         };
         let reply = call.await;
 
-        // Without a reply, the change may or may not have taken effect, so the session must not be resumed.
-        let is_outcome_unknown = reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable);
+        // Without a reply, the change may or may not have taken effect, so the session must not be
+        // resumed.
+        let is_outcome_unknown =
+            reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable);
         if is_outcome_unknown && let Some(session) = session {
             client.sessions.record_failure(session);
         }
@@ -112,12 +117,18 @@ impl Tree {
     }
 
     /// Returns one page of the list of uploads in progress.
-    pub async fn list_uploads_page(&self, request: &ListUploads) -> Result<UploadList, ClientError> {
+    pub async fn list_uploads_page(
+        &self,
+        request: &ListUploads,
+    ) -> Result<UploadList, ClientError> {
         self.client.leader.ask(request, Subject::Cluster).await
     }
 
     /// Returns one page of the trash: the files, versions and directories that can be restored.
-    pub async fn list_deleted_page(&self, request: &ListDeleted) -> Result<DeletedPage, ClientError> {
+    pub async fn list_deleted_page(
+        &self,
+        request: &ListDeleted,
+    ) -> Result<DeletedPage, ClientError> {
         self.client.leader.ask(request, Subject::Cluster).await
     }
 
@@ -125,14 +136,23 @@ impl Tree {
     ///
     /// # Errors
     /// The file does not exist, or is not the `expected` one.
-    pub async fn delete(&self, path: impl Into<FilePath>, expected: Option<InodeId>) -> Result<FileInfo, ClientError> {
+    pub async fn delete(
+        &self,
+        path: impl Into<FilePath>,
+        expected: Option<InodeId>,
+    ) -> Result<FileInfo, ClientError> {
         let path = path.into();
-        self.ask_once(DeleteFile { path: path.clone(), expected }, Subject::File(&FileTarget::Path(path))).await
+        self.ask_once(
+            DeleteFile { path: path.clone(), expected },
+            Subject::File(&FileTarget::Path(path)),
+        )
+        .await
     }
 
     /// Removes up to [`DELETED_FILES_MAX`](dfs_core::limit::DELETED_FILES_MAX) file names.
     ///
-    /// Returns for each name whether it was removed. A name is skipped if it is gone, or no longer belongs to the expected file.
+    /// Returns for each name whether it was removed. A name is skipped if it is gone, or no longer
+    /// belongs to the expected file.
     pub async fn delete_listed(&self, files: Vec<DeleteFile>) -> Result<Vec<bool>, ClientError> {
         let count = files.len();
         let results = self.ask_once(DeleteFiles { files }, Subject::Cluster).await?;
@@ -146,7 +166,8 @@ impl Tree {
 
     /// Creates a directory that continues to exist when it is empty.
     ///
-    /// If the directory already exists, it gets `attributes`, provided that they include permissions.
+    /// If the directory already exists, it gets `attributes`, provided that they include
+    /// permissions.
     ///
     /// # Errors
     /// A file has this name, or the name of a directory in its path.
@@ -156,7 +177,11 @@ impl Tree {
         attributes: impl Into<FileAttributes>,
     ) -> Result<DirectoryInfo, ClientError> {
         let path = path.into();
-        let request = MakeDirectory { path: path.clone(), attributes: attributes.into(), is_exclusive: false };
+        let request = MakeDirectory {
+            path: path.clone(),
+            attributes: attributes.into(),
+            is_exclusive: false,
+        };
         self.ask_once(request, Subject::NewName(&path)).await
     }
 
@@ -167,13 +192,15 @@ impl Tree {
         attributes: impl Into<FileAttributes>,
     ) -> Result<DirectoryInfo, ClientError> {
         let path = path.into();
-        let request = MakeDirectory { path: path.clone(), attributes: attributes.into(), is_exclusive: true };
+        let request =
+            MakeDirectory { path: path.clone(), attributes: attributes.into(), is_exclusive: true };
         self.ask_once(request, Subject::NewName(&path)).await
     }
 
     /// Removes a directory.
     ///
-    /// If the directory is not empty, the request fails, unless `when_empty` is true. The directory is then removed later, together with its last entry.
+    /// If the directory is not empty, the request fails, unless `when_empty` is true. The directory
+    /// is then removed later, together with its last entry.
     ///
     /// # Errors
     /// The directory does not exist, is not the `expected` one, or is not empty.
@@ -197,7 +224,8 @@ impl Tree {
         from: impl Into<FilePath>,
         to: impl Into<FilePath>,
     ) -> Result<MovedName, ClientError> {
-        self.rename(MoveName { from: from.into(), to: to.into(), replaces: false, expected: None }).await
+        self.rename(MoveName { from: from.into(), to: to.into(), replaces: false, expected: None })
+            .await
     }
 
     /// Like [`Tree::move_name`], with all options.
@@ -220,7 +248,8 @@ impl Tree {
     /// If `replaces` is true, a file may replace another file at `path`.
     ///
     /// # Errors
-    /// The inode does not exist or is a directory that has a name, or `path` exists and must not be replaced.
+    /// The inode does not exist or is a directory that has a name, or `path` exists and must not be
+    /// replaced.
     pub async fn link(
         &self,
         inode: InodeId,
@@ -234,10 +263,12 @@ impl Tree {
 
     /// Copies a file to a new inode.
     ///
-    /// Usually no data is transferred, because both files share the same chunks. But an edited file's bytes are transferred if the copy has other grants or another quota.
+    /// Usually no data is transferred, because both files share the same chunks. But an edited
+    /// file's bytes are transferred if the copy has other grants or another quota.
     ///
     /// # Errors
-    /// `from` does not exist, `to` exists and must not be replaced, or `replace` is [`Replace::Append`].
+    /// `from` does not exist, `to` exists and must not be replaced, or `replace` is
+    /// [`Replace::Append`].
     pub async fn copy(
         &self,
         from: impl Into<FileTarget>,
@@ -255,12 +286,15 @@ impl Tree {
         to: impl Into<FilePath>,
         replace: Replace,
     ) -> Result<FileInfo, ClientError> {
-        let writer = FileWriter::new(&self.client).in_operation(self.operation()).in_session(self.session);
+        let writer =
+            FileWriter::new(&self.client).in_operation(self.operation()).in_session(self.session);
         let mut copy = FileCopy::new(&self.client, self, source, to.into(), replace);
 
         // Try to share the source's blobs. If the leader refuses that, transfer the bytes instead.
         match writer.write(&mut copy).await {
-            Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooLarge)) => copy.transfer_bytes().await?,
+            Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooLarge)) => {
+                copy.transfer_bytes().await?
+            }
             outcome => return Ok(outcome?.file),
         }
         Ok(Box::pin(writer.write(&mut copy)).await?.file)
@@ -278,7 +312,11 @@ impl Tree {
     ///
     /// # Errors
     /// This revision is not stored any more.
-    pub async fn extents_page(&self, revision: Revision, span: FileSpan) -> Result<ExtentList, ClientError> {
+    pub async fn extents_page(
+        &self,
+        revision: Revision,
+        span: FileSpan,
+    ) -> Result<ExtentList, ClientError> {
         list_page(&self.client, revision, span).await
     }
 
@@ -300,17 +338,24 @@ impl Tree {
     }
 
     /// Returns the file or directory with this name or id, if there is one.
-    pub async fn find(&self, target: impl Into<FileTarget>) -> Result<Option<ListEntry>, ClientError> {
+    pub async fn find(
+        &self,
+        target: impl Into<FileTarget>,
+    ) -> Result<Option<ListEntry>, ClientError> {
         Ok(self.find_with_rights(target).await?.entry)
     }
 
     /// Like [`Tree::find`], and also returns the rights that this client has there.
-    pub async fn find_with_rights(&self, target: impl Into<FileTarget>) -> Result<FoundEntry, ClientError> {
+    pub async fn find_with_rights(
+        &self,
+        target: impl Into<FileTarget>,
+    ) -> Result<FoundEntry, ClientError> {
         let request = FindEntry { target: target.into() };
         self.client.leader.ask(&request, Subject::File(&request.target)).await
     }
 
-    /// Like [`Tree::find`], and also returns the locations for [`Client::read_located`](crate::Client::read_located).
+    /// Like [`Tree::find`], and also returns the locations for
+    /// [`Client::read_located`](crate::Client::read_located).
     pub async fn open(&self, target: impl Into<FileTarget>) -> Result<OpenedEntry, ClientError> {
         let request = OpenEntry { target: target.into() };
         self.client.leader.ask(&request, Subject::File(&request.target)).await
@@ -329,12 +374,17 @@ impl Tree {
         extended: Option<ExtendedChange>,
     ) -> Result<ListEntry, ClientError> {
         let target = target.into();
-        self.ask_once(SetAttributes { target: target.clone(), change, extended }, Subject::File(&target)).await
+        self.ask_once(
+            SetAttributes { target: target.clone(), change, extended },
+            Subject::File(&target),
+        )
+        .await
     }
 
     /// Changes the owning user or group, and leaves the other of the two unchanged.
     ///
-    /// Before format level 2 this takes a read and a write, and can overwrite another client's change between them.
+    /// Before format level 2 this takes a read and a write, and can overwrite another client's
+    /// change between them.
     ///
     /// # Errors
     /// The target does not exist.
@@ -344,33 +394,49 @@ impl Tree {
             outcome => return outcome,
         }
 
-        // The cluster is too old for `ChangeOwner`. Read the current owner, and set both the user and the group.
-        let current_owner = self.find(request.target.clone()).await?.and_then(|entry| entry.attributes().owner);
+        // The cluster is too old for `ChangeOwner`. Read the current owner, and set both the user
+        // and the group.
+        let current_owner =
+            self.find(request.target.clone()).await?.and_then(|entry| entry.attributes().owner);
         self.set_attributes(request.target.clone(), request.completed(current_owner), None).await
     }
 
-    /// Reserves ids for files that this client creates later. See [`NewInode::id`](dfs_core::wire::metadata::NewInode::id).
+    /// Reserves ids for files that this client creates later. See
+    /// [`NewInode::id`](dfs_core::wire::metadata::NewInode::id).
     pub async fn reserve_inodes(&self) -> Result<Range<InodeId>, ClientError> {
         self.ask_once(ReserveInodes, Subject::Cluster).await
     }
 
     /// Permanently deletes everything in the trash whose name begins with `prefix`.
     ///
-    /// If `whole_name` is true, the name must equal `prefix`. Purged items cannot be restored, and their space is freed soon.
-    pub async fn purge(&self, prefix: impl Into<NameBytes>, whole_name: bool) -> Result<Purged, ClientError> {
+    /// If `whole_name` is true, the name must equal `prefix`. Purged items cannot be restored, and
+    /// their space is freed soon.
+    pub async fn purge(
+        &self,
+        prefix: impl Into<NameBytes>,
+        whole_name: bool,
+    ) -> Result<Purged, ClientError> {
         let request = Purge { prefix: prefix.into(), whole_name };
         let mut total = Purged { more: true, ..Purged::default() };
 
         while total.more {
-            let Purged { files, bytes, more } = self.ask_once(request.clone(), Subject::Cluster).await?;
-            total = Purged { files: total.files + files, bytes: total.bytes.saturating_add(bytes), more };
+            let Purged { files, bytes, more } =
+                self.ask_once(request.clone(), Subject::Cluster).await?;
+            total = Purged {
+                files: total.files + files,
+                bytes: total.bytes.saturating_add(bytes),
+                more,
+            };
         }
 
         Ok(total)
     }
 
     /// Returns the number of replicas of a file, or of new files below a directory.
-    pub async fn replication(&self, target: impl Into<FileTarget>) -> Result<Replication, ClientError> {
+    pub async fn replication(
+        &self,
+        target: impl Into<FileTarget>,
+    ) -> Result<Replication, ClientError> {
         let request = ShowReplication { target: target.into() };
         self.client.leader.ask(&request, Subject::File(&request.target)).await
     }
@@ -387,6 +453,7 @@ impl Tree {
         copies: Option<u8>,
     ) -> Result<Replication, ClientError> {
         let target = target.into();
-        self.ask_once(SetReplication { target: target.clone(), copies }, Subject::File(&target)).await
+        self.ask_once(SetReplication { target: target.clone(), copies }, Subject::File(&target))
+            .await
     }
 }

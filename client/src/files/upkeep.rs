@@ -1,4 +1,5 @@
-//! Keeps the certificate and the cluster file of a client up to date, in a cluster that signs certificates.
+//! Keeps the certificate and the cluster file of a client up to date, in a cluster that signs
+//! certificates.
 
 use crate::files::cluster::ClusterFileStore;
 use dfs_core::task::TaskName;
@@ -27,7 +28,11 @@ impl Upkeep {
     /// Starts the background task. Returns `None` if the cluster does not renew this certificate.
     ///
     /// An invitation's certificate is never renewed, because it is meant to expire.
-    pub(crate) fn start(endpoint: &Endpoint, seeds: &[HostAddress], file: Option<ClusterFileStore>) -> Option<Upkeep> {
+    pub(crate) fn start(
+        endpoint: &Endpoint,
+        seeds: &[HostAddress],
+        file: Option<ClusterFileStore>,
+    ) -> Option<Upkeep> {
         if endpoint.identity().role == dfs_core::id::Role::Joiner {
             return None;
         }
@@ -46,7 +51,8 @@ impl Upkeep {
 
     /// Renews the certificate if that is due, and saves the metadata nodes' addresses.
     ///
-    /// A short command needs this because it exits before the background task acts. Does nothing if the cluster has never responded.
+    /// A short command needs this because it exits before the background task acts. Does nothing if
+    /// the cluster has never responded.
     pub(crate) async fn finish(&self) {
         let members = self.endpoint.members();
         if members.is_empty() {
@@ -61,7 +67,11 @@ impl Upkeep {
 }
 
 /// Keeps the certificate valid, and the cluster file current.
-async fn keep_up(renewer: Arc<Renewer>, endpoint: Endpoint, file: Option<ClusterFileStore>) -> Infallible {
+async fn keep_up(
+    renewer: Arc<Renewer>,
+    endpoint: Endpoint,
+    file: Option<ClusterFileStore>,
+) -> Infallible {
     let Some(file) = file else { return renewer.keep_valid().await };
 
     tokio::select! {
@@ -73,7 +83,8 @@ async fn keep_up(renewer: Arc<Renewer>, endpoint: Endpoint, file: Option<Cluster
 
 /// Saves the addresses of the metadata nodes whenever they change.
 ///
-/// Saving at exit is not enough: a mount or a mirror can outlive all nodes in its cluster file, and then be killed.
+/// Saving at exit is not enough: a mount or a mirror can outlive all nodes in its cluster file, and
+/// then be killed.
 async fn follow_members(endpoint: Endpoint, file: ClusterFileStore) -> Infallible {
     let mut saved_members = Vec::new();
     loop {
@@ -88,7 +99,9 @@ async fn follow_members(endpoint: Endpoint, file: ClusterFileStore) -> Infallibl
 
 async fn save_members(endpoint: &Endpoint, file: &ClusterFileStore, members: Vec<NodeAddress>) {
     let file = file.clone();
-    if let Ok(Err(error)) = endpoint.world().scope.blocking(move || file.save_members(&members)).await {
+    if let Ok(Err(error)) =
+        endpoint.world().scope.blocking(move || file.save_members(&members)).await
+    {
         tracing::warn!(%error, "cannot save the addresses of the metadata nodes");
     }
 }

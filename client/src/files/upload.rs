@@ -1,16 +1,18 @@
 //! Uploads the bytes of a source as a blob.
 //!
-//! A chunker reads the source and splits it into chunks with checksums, as far ahead as memory allows. The metadata
-//! leader chooses the storage nodes for each group of up to 16 consecutive chunks; this choice is called a placement.
-//! The upload requests each placement before it is needed, and reports durable chunks with the same request. It sends
-//! several chunks at once, each to its primary: the storage node that forwards the chunk to the other replicas.
+//! A chunker reads the source and splits it into chunks with checksums, as far ahead as memory
+//! allows. The metadata leader chooses the storage nodes for each group of up to 16 consecutive
+//! chunks; this choice is called a placement. The upload requests each placement before it is
+//! needed, and reports durable chunks with the same request. It sends several chunks at once, each
+//! to its primary: the storage node that forwards the chunk to the other replicas.
 //!
-//! The bytes become visible when the [`FileWriter`](crate::FileWriter) commits them. An upload that fails or is dropped leaves nothing visible.
+//! The bytes become visible when the [`FileWriter`](crate::FileWriter) commits them. An upload that
+//! fails or is dropped leaves nothing visible.
 //!
 //! [`plan`] decides what to do next and uses no network. This file carries out the decisions.
 //!
-//! An upload can resume an interrupted one ([`resume_state`]). The cluster stores all the state that this needs; the
-//! client stores none.
+//! An upload can resume an interrupted one ([`resume_state`]). The cluster stores all the state
+//! that this needs; the client stores none.
 
 mod chunk_feed;
 mod chunker;
@@ -40,8 +42,8 @@ use dfs_core::time::FileTime;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::chunk::ChunkWritten;
 use dfs_core::wire::metadata::{
-    AbortUpload, CreateBlob, CreatedBlob, FinishedUpload, FoundUpload, GroupPlacement, ResumeUpload, UploadTarget,
-    UploadedBytes,
+    AbortUpload, CreateBlob, CreatedBlob, FinishedUpload, FoundUpload, GroupPlacement,
+    ResumeUpload, UploadTarget, UploadedBytes,
 };
 use dfs_transport::world::Stopwatch;
 use futures_util::future::{AbortHandle, Abortable, BoxFuture};
@@ -87,11 +89,16 @@ pub(crate) struct Stager<'a, S> {
 }
 
 impl<'a, S: Source> Stager<'a, S> {
-    pub(crate) fn new(client: &'a ClientContext, source: S, request: StageRequest<'a>) -> Stager<'a, S> {
+    pub(crate) fn new(
+        client: &'a ClientContext,
+        source: S,
+        request: StageRequest<'a>,
+    ) -> Stager<'a, S> {
         let declared_size = source.size();
         let budget = MemoryBudget::new(request.chunk_size(), 1 + READ_AHEAD_CHUNKS);
         let budget = budget.within(request.memory.as_ref());
-        let chunker = Chunker::new(source, client.world.scope.clone(), request.chunk_size(), budget);
+        let chunker =
+            Chunker::new(source, client.world.scope.clone(), request.chunk_size(), budget);
         Stager { client, request, declared_size, chunker: Some(chunker), small: None, opened: None }
     }
 
@@ -107,7 +114,8 @@ impl<'a, S: Source> Stager<'a, S> {
 
     /// Uploads the source.
     ///
-    /// A small source first tries the shortcut in [`small_file`]. A second call sends it as a regular upload.
+    /// A small source first tries the shortcut in [`small_file`]. A second call sends it as a
+    /// regular upload.
     pub(crate) async fn stage(&mut self) -> Result<StagedUpload, ClientError> {
         let mut chunker = self.chunker.take().expect("a large source is staged once");
         if let Some(first_chunk) = self.small.take() {
@@ -122,7 +130,8 @@ impl<'a, S: Source> Stager<'a, S> {
         }
         self.request.progress.started(self.declared_size.or(self.request.size_hint));
 
-        // Read the first chunk before sending any request, so that an unreadable source starts no upload and a short pipe's size is known.
+        // Read the first chunk before sending any request, so that an unreadable source starts no
+        // upload and a short pipe's size is known.
         let Some(first_chunk) = chunker.next().await? else { return Ok(StagedUpload::default()) };
 
         if small_file::is_small(&self.request, self.declared_size, &first_chunk) {
@@ -133,7 +142,8 @@ impl<'a, S: Source> Stager<'a, S> {
 
             let patience = self.timeouts().node_first;
             if let Some(upload) =
-                Box::pin(small_file::stage(self.client, &self.request, &first_chunk, patience)).await?
+                Box::pin(small_file::stage(self.client, &self.request, &first_chunk, patience))
+                    .await?
             {
                 self.chunker = Some(chunker);
                 self.small = Some(first_chunk);
@@ -147,7 +157,10 @@ impl<'a, S: Source> Stager<'a, S> {
     /// Returns the chunk size with which the source fills its stripes.
     ///
     /// Returns `None` if that is the default size, or if erasure coding is off.
-    async fn fit_to_stripes(&mut self, chunker: &mut Chunker<S>) -> Result<Option<ChunkSize>, ClientError> {
+    async fn fit_to_stripes(
+        &mut self,
+        chunker: &mut Chunker<S>,
+    ) -> Result<Option<ChunkSize>, ClientError> {
         let custom_chunk_size = |size| {
             let chunk_size = fitting_chunk_size(Some(size));
             if chunk_size == ChunkSize::default() { None } else { Some(chunk_size) }
@@ -170,11 +183,14 @@ impl<'a, S: Source> Stager<'a, S> {
 
     /// Cleans up after the upload has succeeded, or has failed with `error`.
     ///
-    /// A small source reports its progress only now, because it might have been uploaded twice. A failed upload is aborted unless it is still useful.
+    /// A small source reports its progress only now, because it might have been uploaded twice. A
+    /// failed upload is aborted unless it is still useful.
     pub(crate) async fn finish(self, error: Option<&ClientError>) {
         match (error, &self.small, self.opened) {
             (None, Some(chunk), _) => self.request.progress.advanced(chunk.sums.length.into()),
-            (Some(error), _, Some(upload)) if self.should_abort(error) => self.client.abort(upload).await,
+            (Some(error), _, Some(upload)) if self.should_abort(error) => {
+                self.client.abort(upload).await
+            }
             _ => {}
         }
     }
@@ -183,7 +199,8 @@ impl<'a, S: Source> Stager<'a, S> {
     fn should_abort(&self, error: &ClientError) -> bool {
         let StageRequest { source_time, resume, .. } = &self.request;
         let chunk_size = self.request.chunk_size();
-        let is_resumable = source_time.is_some() && self.declared_size > Some(chunk_size.bytes().into());
+        let is_resumable =
+            source_time.is_some() && self.declared_size > Some(chunk_size.bytes().into());
 
         match error.kind() {
             // Keep the upload, because its commit may still take effect.
@@ -204,7 +221,11 @@ impl<'a, S: Source> Stager<'a, S> {
     }
 
     /// Opens an upload, and sends `first` and the other chunks of the source.
-    async fn send(&mut self, mut chunker: Chunker<S>, first: Chunk) -> Result<StagedUpload, ClientError> {
+    async fn send(
+        &mut self,
+        mut chunker: Chunker<S>,
+        first: Chunk,
+    ) -> Result<StagedUpload, ClientError> {
         let client = self.client;
         let request = &self.request;
         let declared_size = self.declared_size;
@@ -214,7 +235,9 @@ impl<'a, S: Source> Stager<'a, S> {
             _ => declared_size.or(request.size_hint).filter(|size| *size > 0),
         };
 
-        let opened = OpenedUpload::new(client, request, declared_size, first.sums.checksum(), size_hint).await?;
+        let opened =
+            OpenedUpload::new(client, request, declared_size, first.sums.checksum(), size_hint)
+                .await?;
         let OpenedUpload { blob, nonce, first_group, resume_state, interrupted } = opened;
         self.opened = Some(AbortUpload { blob, nonce: Some(nonce) });
         let resume_state = Arc::new(resume_state);
@@ -223,15 +246,24 @@ impl<'a, S: Source> Stager<'a, S> {
         // Choose the parallelism only now, because it depends on the measured round-trip time.
         let parallel = client.parallel_chunks(request.parallel, request.chunk_size());
         chunker.budget.grow(request.chunk_size(), parallel + READ_AHEAD_CHUNKS);
-        let mut plan = UploadPlan::new(blob, nonce, chunks_total, parallel, self.timeouts(), Arc::clone(&resume_state));
+        let mut plan = UploadPlan::new(
+            blob,
+            nonce,
+            chunks_total,
+            parallel,
+            self.timeouts(),
+            Arc::clone(&resume_state),
+        );
 
-        let first_targets = first_group.as_ref().and_then(|group| group.primary_and_replicas(ChunkIndex(0)));
+        let first_targets =
+            first_group.as_ref().and_then(|group| group.primary_and_replicas(ChunkIndex(0)));
         let primary = first_targets.map(|(primary, _)| primary.node);
         if let Some(placement) = first_group {
             plan.handle_placed(placement)?;
         }
 
-        // A small file may be here because its primary has just failed. Do not send it to that node again.
+        // A small file may be here because its primary has just failed. Do not send it to that node
+        // again.
         let failed_nodes = client.peer_health.failed();
         if small_file::is_small(request, declared_size, &first)
             && primary.is_some_and(|primary| failed_nodes.contains(&primary))
@@ -240,8 +272,8 @@ impl<'a, S: Source> Stager<'a, S> {
         }
 
         // Read the source and send its chunks concurrently.
-        let stored_checksums =
-            interrupted.map(|interrupted| StoredChecksums::new(client, interrupted, resume_state.groups()));
+        let stored_checksums = interrupted
+            .map(|interrupted| StoredChecksums::new(client, interrupted, resume_state.groups()));
         let mut feed = ChunkFeed::new(chunker, resume_state, first, stored_checksums);
         let (sender, receiver) = mpsc::channel(1);
         let feeding = async {
@@ -257,7 +289,12 @@ impl<'a, S: Source> Stager<'a, S> {
         tokio::try_join!(feeding, run.drive(receiver))?;
 
         let reports = run.plan.take_last_reports();
-        Ok(StagedUpload(Some(UploadedBytes::Open(FinishedUpload { blob, nonce, size: feed.bytes_read(), reports }))))
+        Ok(StagedUpload(Some(UploadedBytes::Open(FinishedUpload {
+            blob,
+            nonce,
+            size: feed.bytes_read(),
+            reports,
+        }))))
     }
 }
 
@@ -285,12 +322,14 @@ impl<'a> OpenedUpload<'a> {
             && size > u64::from(request.chunk_size().bytes())
             && request.resume != Resume::Never
             && let Some(source_time) = request.source_time
-            && let Some(opened) = OpenedUpload::resume(client, request, size, first_checksum, source_time).await?
+            && let Some(opened) =
+                OpenedUpload::resume(client, request, size, first_checksum, source_time).await?
         {
             return Ok(opened);
         }
 
-        // This must be a new nonce, because `resume` may have taken over an upload that did not match.
+        // This must be a new nonce, because `resume` may have taken over an upload that did not
+        // match.
         let nonce = UploadNonce(client.world.entropy.wide_number());
         let create = CreateBlob {
             nonce,
@@ -301,9 +340,16 @@ impl<'a> OpenedUpload<'a> {
             source_time: request.source_time,
         };
 
-        let created: CreatedBlob = client.leader.ask(&create, Subject::Upload(&request.target)).await?;
+        let created: CreatedBlob =
+            client.leader.ask(&create, Subject::Upload(&request.target)).await?;
         let CreatedBlob { blob, first_group, .. } = created;
-        Ok(OpenedUpload { blob, nonce, first_group, resume_state: ResumeState::default(), interrupted: None })
+        Ok(OpenedUpload {
+            blob,
+            nonce,
+            first_group,
+            resume_state: ResumeState::default(),
+            interrupted: None,
+        })
     }
 
     /// Resumes an interrupted upload of the same source. Returns `None` if there is none.
@@ -319,7 +365,15 @@ impl<'a> OpenedUpload<'a> {
         let chunk_size = request.chunk_size();
         let replication = request.replication;
         let ignores_time = request.resume == Resume::AnyTime;
-        let resume = ResumeUpload { nonce, target, size, source_time, compared: ignores_time, chunk_size, replication };
+        let resume = ResumeUpload {
+            nonce,
+            target,
+            size,
+            source_time,
+            compared: ignores_time,
+            chunk_size,
+            replication,
+        };
 
         let resumed = match client.leader.ask(&resume, Subject::Upload(&request.target)).await? {
             FoundUpload::Resumed(resumed) => resumed,
@@ -331,18 +385,30 @@ impl<'a> OpenedUpload<'a> {
         };
 
         let blob = resumed.blob;
-        let interrupted = InterruptedUpload { target: &request.target, nonce, blob, size, chunk_size };
+        let interrupted =
+            InterruptedUpload { target: &request.target, nonce, blob, size, chunk_size };
         let resume_state = ResumeState::collect(client, &interrupted, &resumed).await?;
 
-        // The first chunk has already been read. If it differs from the stored one, the source has changed.
+        // The first chunk has already been read. If it differs from the stored one, the source has
+        // changed.
         if !ignores_time && !resume_state.may_start_with(first_checksum) {
             request.progress.restarted_for_other_bytes();
             return Ok(None);
         }
 
         let (chunks, bytes) = resume_state.chunks_and_bytes();
-        request.progress.resumed(&AlreadyStored { chunks, chunks_total: chunk_size.chunk_count(size), bytes });
-        Ok(Some(OpenedUpload { blob, nonce, first_group: None, resume_state, interrupted: Some(interrupted) }))
+        request.progress.resumed(&AlreadyStored {
+            chunks,
+            chunks_total: chunk_size.chunk_count(size),
+            bytes,
+        });
+        Ok(Some(OpenedUpload {
+            blob,
+            nonce,
+            first_group: None,
+            resume_state,
+            interrupted: Some(interrupted),
+        }))
     }
 }
 
@@ -434,7 +500,8 @@ impl<'a> RunningUpload<'a> {
         self.chunks.insert(chunk.index, Arc::new(chunk));
     }
 
-    /// Starts all requests and transfers that can start now. Returns when to call this function again.
+    /// Starts all requests and transfers that can start now. Returns when to call this function
+    /// again.
     fn start_ready_steps(&mut self) -> Option<Instant> {
         let client = self.client;
         let target = self.target;
@@ -443,15 +510,21 @@ impl<'a> RunningUpload<'a> {
             match self.plan.next_step(now, &client.peer_health.failed()) {
                 UploadStep::Wait(until) => return until,
                 UploadStep::Place(request) => {
-                    let call = async move { client.leader.ask(&request, Subject::Upload(target)).await };
+                    let call =
+                        async move { client.leader.ask(&request, Subject::Upload(target)).await };
                     self.placing = Some(Box::pin(call));
                 }
                 UploadStep::Write(write) => {
                     let index = write.request.index;
-                    let chunk = self.chunks.get(&index).map(Arc::clone).expect("a chunk is kept until it is durable");
+                    let chunk = self
+                        .chunks
+                        .get(&index)
+                        .map(Arc::clone)
+                        .expect("a chunk is kept until it is durable");
                     let sending = async move {
                         let admission = client.sending.admit(write.request.length).await;
-                        let outcome = transfer::write_chunk(client, &write, &chunk, admission).await;
+                        let outcome =
+                            transfer::write_chunk(client, &write, &chunk, admission).await;
                         (write, outcome)
                     };
 
@@ -495,7 +568,9 @@ impl<'a> RunningUpload<'a> {
 
                 // Abort the other transfers to the failed nodes. The plan sends their chunks again.
                 let entropy = &client.world.entropy;
-                for cancelled_chunk in self.plan.handle_failed(write, failure, &reaction, now, entropy)? {
+                for cancelled_chunk in
+                    self.plan.handle_failed(write, failure, &reaction, now, entropy)?
+                {
                     if let Some(abort) = self.aborts.remove(&cancelled_chunk) {
                         abort.abort();
                     }

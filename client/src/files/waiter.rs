@@ -7,7 +7,8 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-/// A client that waits for a request's result. See [`Client::signed_for`](crate::Client::signed_for).
+/// A client that waits for a request's result. See
+/// [`Client::signed_for`](crate::Client::signed_for).
 pub trait Waiter: Debug + Send + Sync {
     /// Returns false if the client has stopped waiting.
     ///
@@ -16,6 +17,12 @@ pub trait Waiter: Debug + Send + Sync {
 }
 
 /// Runs `work`, but returns `None` if the waiter has stopped waiting before any poll.
-pub(crate) async fn while_waiting<F: Future>(waiter: &dyn Waiter, mut work: Pin<Box<F>>) -> Option<F::Output> {
-    poll_fn(|cx| if waiter.is_waiting() { work.as_mut().poll(cx).map(Some) } else { Poll::Ready(None) }).await
+pub(crate) async fn while_waiting<F: Future>(
+    waiter: &dyn Waiter,
+    mut work: Pin<Box<F>>,
+) -> Option<F::Output> {
+    poll_fn(
+        |cx| if waiter.is_waiting() { work.as_mut().poll(cx).map(Some) } else { Poll::Ready(None) },
+    )
+    .await
 }

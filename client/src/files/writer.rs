@@ -1,4 +1,5 @@
-//! The [`FileWriter`]: the only loop that uploads bytes, commits them, rebases after a conflict, and merges extents.
+//! The [`FileWriter`]: the only loop that uploads bytes, commits them, rebases after a conflict,
+//! and merges extents.
 //!
 //! A [`FileChange`] says what to write. The writer decides what happens after each refusal:
 //!
@@ -30,7 +31,9 @@ use dfs_core::id::{OperationId, RequestId, SessionId};
 use dfs_core::limit::{COMMIT_PAUSE_MS, PEER_BACKOFF};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{Commit, CommitMode, Committed, FileInfo, RequestKey, UploadedBytes};
+use dfs_core::wire::metadata::{
+    Commit, CommitMode, Committed, FileInfo, RequestKey, UploadedBytes,
+};
 use dfs_transport::world::Stopwatch;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
@@ -60,30 +63,43 @@ pub trait FileChange: Send {
     /// Returns the commit that makes the change, without its upload.
     fn plan(&mut self) -> impl Future<Output = Result<Commit<()>, Self::Error>> + Send;
 
-    /// Uploads the bytes of the commit's ranges, usually with [`Client::stage`](crate::Client::stage).
+    /// Uploads the bytes of the commit's ranges, usually with
+    /// [`Client::stage`](crate::Client::stage).
     ///
-    /// It may return the upload of an earlier round, unless that was discarded. It may also fill in parts of the commit, such as the size of a pipe.
-    fn stage(&mut self, commit: &mut Commit<()>) -> impl Future<Output = Result<StagedUpload, Self::Error>> + Send;
+    /// It may return the upload of an earlier round, unless that was discarded. It may also fill in
+    /// parts of the commit, such as the size of a pipe.
+    fn stage(
+        &mut self,
+        commit: &mut Commit<()>,
+    ) -> impl Future<Output = Result<StagedUpload, Self::Error>> + Send;
 
-    /// Drops the last upload, which can never be committed. Fails if the bytes cannot be uploaded again.
+    /// Drops the last upload, which can never be committed. Fails if the bytes cannot be uploaded
+    /// again.
     fn discard_upload(&mut self, cause: ClientError) -> Result<(), Self::Error>;
 
     /// Adapts the change to another client's conflicting write, or fails.
     ///
     /// `conflict` is [`ClientError::Replaced`] or [`ClientError::NameExists`].
-    fn rebase(&mut self, conflict: ClientError) -> impl Future<Output = Result<(), Self::Error>> + Send {
+    fn rebase(
+        &mut self,
+        conflict: ClientError,
+    ) -> impl Future<Output = Result<(), Self::Error>> + Send {
         async { Err(Self::error(conflict)) }
     }
 
     /// Runs a merge that frees extents or quota for the commit.
     ///
     /// An implementation can use the merge's result for its next plan.
-    fn make_space(&mut self, merging: Merging<'_>) -> impl Future<Output = Result<(), Self::Error>> + Send {
+    fn make_space(
+        &mut self,
+        merging: Merging<'_>,
+    ) -> impl Future<Output = Result<(), Self::Error>> + Send {
         async { merging.await.map(drop).map_err(Self::error) }
     }
 }
 
-/// Makes changes to the bytes of files, each atomically and exactly once. See [`Client::writer`](crate::Client::writer).
+/// Makes changes to the bytes of files, each atomically and exactly once. See
+/// [`Client::writer`](crate::Client::writer).
 #[derive(Clone, Copy, Debug)]
 pub struct FileWriter<'a> {
     client: &'a Arc<ClientContext>,
@@ -108,13 +124,15 @@ impl<'a> FileWriter<'a> {
         FileWriter { operation: Some(operation), ..self }
     }
 
-    /// Makes writes depend on the locks of `session`, if given. They fail once the session has ended.
+    /// Makes writes depend on the locks of `session`, if given. They fail once the session has
+    /// ended.
     #[must_use]
     pub fn in_session(self, session: Option<SessionId>) -> FileWriter<'a> {
         FileWriter { session, ..self }
     }
 
-    /// Sets the time of the change, which becomes the file's ctime. The default is the time of the commit.
+    /// Sets the time of the change, which becomes the file's ctime. The default is the time of the
+    /// commit.
     #[must_use]
     pub fn changed_at(self, time: FileTime) -> FileWriter<'a> {
         FileWriter { time: Some(time), ..self }
@@ -137,21 +155,33 @@ impl<'a> FileWriter<'a> {
 
     /// Uploads and commits a change.
     ///
-    /// In rare cases the result comes from an earlier round, because a delayed duplicate of a refused commit succeeded.
+    /// In rare cases the result comes from an earlier round, because a delayed duplicate of a
+    /// refused commit succeeded.
     ///
     /// # Errors
-    /// The change's own error, a permanent refusal, or the last refusal once the time limit has passed.
+    /// The change's own error, a permanent refusal, or the last refusal once the time limit has
+    /// passed.
     pub async fn write<C: FileChange>(&self, change: &mut C) -> Result<Committed, C::Error> {
-        self.resume(change, &mut CommitTries::new(RequestId(self.client.world.entropy.wide_number()))).await
+        self.resume(
+            change,
+            &mut CommitTries::new(RequestId(self.client.world.entropy.wide_number())),
+        )
+        .await
     }
 
     /// Like [`FileWriter::write`], for a caller that retries after an error.
     ///
-    /// Of all calls with the same `tries`, at most one takes effect. So the change must stay the same while the tries are [undecided](CommitTries::is_undecided).
+    /// Of all calls with the same `tries`, at most one takes effect. So the change must stay the
+    /// same while the tries are [undecided](CommitTries::is_undecided).
     ///
     /// # Errors
-    /// As for `write`. [`Refusal::OutcomeUnknown`] if the cluster no longer knows whether an earlier call has taken effect.
-    pub async fn resume<C: FileChange>(&self, change: &mut C, tries: &mut CommitTries) -> Result<Committed, C::Error> {
+    /// As for `write`. [`Refusal::OutcomeUnknown`] if the cluster no longer knows whether an
+    /// earlier call has taken effect.
+    pub async fn resume<C: FileChange>(
+        &self,
+        change: &mut C,
+        tries: &mut CommitTries,
+    ) -> Result<Committed, C::Error> {
         let client = self.client;
         let operation = self.operation.unwrap_or_else(|| client.new_operation());
         // This clock starts after the first round.
@@ -161,9 +191,11 @@ impl<'a> FileWriter<'a> {
 
         loop {
             let mut plan = change.plan().await?;
-            // Refresh the cluster time during the upload, so that the commit need not wait for it. The boxes keep this future small.
+            // Refresh the cluster time during the upload, so that the commit need not wait for it.
+            // The boxes keep this future small.
             let refresh = async { client.leader.refresh_time().await.map_err(C::error) };
-            let (upload, ()) = tokio::try_join!(biased; Box::pin(change.stage(&mut plan)), refresh)?;
+            let (upload, ()) =
+                tokio::try_join!(biased; Box::pin(change.stage(&mut plan)), refresh)?;
 
             let commit = plan.with_upload(upload.clone().into_bytes());
             let error = match Box::pin(self.commit(&commit, operation, tries)).await {
@@ -174,12 +206,16 @@ impl<'a> FileWriter<'a> {
             if commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead) {
                 client.prepared.handle_refused(&error);
             }
-            if retry_clock.as_ref().is_some_and(|retry_clock| retry_clock.elapsed() > self.time_limit) {
+            if retry_clock
+                .as_ref()
+                .is_some_and(|retry_clock| retry_clock.elapsed() > self.time_limit)
+            {
                 return Err(C::error(error));
             }
 
             // Remove the cause of the refusal, if possible.
-            let is_conflict = matches!(error, ClientError::Replaced { .. } | ClientError::NameExists { .. });
+            let is_conflict =
+                matches!(error, ClientError::Replaced { .. } | ClientError::NameExists { .. });
             match error {
                 _ if is_conflict => change.rebase(error).await?,
                 _ if error.needs_new_upload() => {
@@ -191,8 +227,11 @@ impl<'a> FileWriter<'a> {
                 {
                     change.make_space(merge::make_space(*self, &commit, span)).await?;
                 }
-                // Free the stored bytes that the file no longer uses, because they may be what exceeds the quota.
-                ClientError::QuotaExceeded(_) if commit.mode == CommitMode::InPlace && retry_clock.is_none() => {
+                // Free the stored bytes that the file no longer uses, because they may be what
+                // exceeds the quota.
+                ClientError::QuotaExceeded(_)
+                    if commit.mode == CommitMode::InPlace && retry_clock.is_none() =>
+                {
                     change.make_space(merge::free_unused(client, &commit.target)).await?;
                 }
                 _ => return Err(C::error(error)),
@@ -220,7 +259,8 @@ impl<'a> FileWriter<'a> {
         let client = self.client;
         let pause = Duration::from_millis(COMMIT_PAUSE_MS);
         let mut fewest_pending = u64::MAX;
-        // Add up the pauses instead of reading a clock, so that a suspension of this process does not count.
+        // Add up the pauses instead of reading a clock, so that a suspension of this process does
+        // not count.
         let mut stalled_for = Duration::ZERO;
 
         loop {

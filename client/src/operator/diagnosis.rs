@@ -1,7 +1,8 @@
 //! Diagnoses a cluster: an overall verdict, and each problem with its remedy.
 //!
-//! `status`, `status --check` and the dashboard all show a [`Diagnosis`], so they cannot disagree. A cluster is healthy
-//! only after the leader has checked it: an unfinished check also counts as a problem.
+//! `status`, `status --check` and the dashboard all show a [`Diagnosis`], so they cannot disagree.
+//! A cluster is healthy only after the leader has checked it: an unfinished check also counts as a
+//! problem.
 //!
 //! Deliberately absent: requests and clocks. The caller passes in what it has received.
 
@@ -94,7 +95,9 @@ impl Diagnosis {
     /// See also [`Diagnosis::with_certificates`].
     #[must_use]
     pub fn of(summary: &ClusterSummary) -> Diagnosis {
-        Diagnosis::new(summary.problems.iter().map(|problem| reported::explain(problem, summary)).collect())
+        Diagnosis::new(
+            summary.problems.iter().map(|problem| reported::explain(problem, summary)).collect(),
+        )
     }
 
     /// Diagnoses a cluster that has no leader.
@@ -118,7 +121,8 @@ impl Diagnosis {
 
     /// Like [`Diagnosis::of`], but also checks certificate expiry times against `now`.
     ///
-    /// The caller passes the expiry times of the `authority` and the `nodes`, because the leader does not know the other metadata nodes' certificates.
+    /// The caller passes the expiry times of the `authority` and the `nodes`, because the leader
+    /// does not know the other metadata nodes' certificates.
     #[must_use]
     pub fn with_certificates(
         summary: &ClusterSummary,

@@ -1,7 +1,8 @@
 //! User-facing errors, which say what went wrong and what to do.
 //!
-//! The lower layers return typed errors, such as [`ClientError`], which programs match on. Each converts into a
-//! [`Failure`], which adds the advice. Tools only display a failure, or branch on its kind.
+//! The lower layers return typed errors, such as [`ClientError`], which programs match on. Each
+//! converts into a [`Failure`], which adds the advice. Tools only display a failure, or branch on
+//! its kind.
 
 mod advice;
 mod bucket;
@@ -33,7 +34,8 @@ pub enum FailureKind {
     AlreadyExists,
     /// The cluster cannot be reached, or cannot respond now. Retrying later may help.
     Unavailable,
-    /// The request cannot be fulfilled: too few nodes, too many copies, or a byte range outside the file.
+    /// The request cannot be fulfilled: too few nodes, too many copies, or a byte range outside the
+    /// file.
     Refused,
     /// The contents of a file in the cluster cannot be read, or are damaged.
     Integrity,
@@ -87,7 +89,10 @@ impl Failure {
 
     /// A failure to use a local file or directory. `action` is a verb, such as `read`.
     pub fn local_file(action: &str, path: &Path, cause: &io::Error) -> Failure {
-        Failure::new(FailureKind::LocalFile, format_args!("cannot {action} {}: {}", path.display(), plain(cause)))
+        Failure::new(
+            FailureKind::LocalFile,
+            format_args!("cannot {action} {}: {}", path.display(), plain(cause)),
+        )
     }
 
     /// A failure to write to standard output.
@@ -98,7 +103,10 @@ impl Failure {
         if cause.kind() == io::ErrorKind::BrokenPipe {
             return Failure { kind: FailureKind::OutputClosed, message: String::new(), hint: None };
         }
-        Failure::new(FailureKind::LocalFile, format_args!("cannot write to standard output: {}", plain(cause)))
+        Failure::new(
+            FailureKind::LocalFile,
+            format_args!("cannot write to standard output: {}", plain(cause)),
+        )
     }
 }
 
@@ -126,7 +134,8 @@ fn one_line(text: &str) -> String {
 
 /// Checks that a command processed all of its files.
 ///
-/// `summary` describes the completed work. `change` says what should have happened to the `failed` files, such as `deleted`. `stop_cause` is the error that ended the command early.
+/// `summary` describes the completed work. `change` says what should have happened to the `failed`
+/// files, such as `deleted`. `stop_cause` is the error that ended the command early.
 ///
 /// # Errors
 /// The command stopped early, or `failed` is not zero.
@@ -138,12 +147,17 @@ pub fn check_complete(
 ) -> Result<(), Failure> {
     if let Some(error) = stop_cause {
         let failure = Failure::from(error);
-        return Err(Failure { message: format!("{summary}, then stopped: {}", failure.message), ..failure });
+        return Err(Failure {
+            message: format!("{summary}, then stopped: {}", failure.message),
+            ..failure
+        });
     }
 
     if failed > 0 {
         let message = format!("{summary}; {failed} could not be {change}");
-        return Err(Failure::new(FailureKind::Other, message).hint("run the same command again to retry"));
+        return Err(
+            Failure::new(FailureKind::Other, message).hint("run the same command again to retry")
+        );
     }
 
     Ok(())
@@ -156,7 +170,10 @@ mod tests {
     #[test]
     fn a_failure_is_two_lines_at_most() {
         let failure = Failure::new(FailureKind::NotFound, "no such file: a").hint("look\nhere");
-        assert_eq!((failure.message.as_str(), failure.hint.as_deref()), ("no such file: a", Some("look; here")));
+        assert_eq!(
+            (failure.message.as_str(), failure.hint.as_deref()),
+            ("no such file: a", Some("look; here"))
+        );
 
         let failure = Failure::new(FailureKind::NotFound, "no such file: a\n see `list`\n  or ask");
         assert_eq!(

@@ -15,7 +15,8 @@ use std::sync::LazyLock;
 
 /// Returns the process's umask(2).
 ///
-/// Call this before any thread starts. Reading the umask changes it briefly, which would affect files that other threads create.
+/// Call this before any thread starts. Reading the umask changes it briefly, which would affect
+/// files that other threads create.
 pub fn umask() -> u32 {
     static UMASK: LazyLock<u32> = LazyLock::new(|| {
         let umask = rustix::process::umask(Mode::RWXG | Mode::RWXO);
@@ -66,10 +67,15 @@ pub fn set_modified_at(path: &Path, FileTime(nanoseconds): FileTime) {
 
 /// Makes an open file durable.
 ///
-/// Does nothing for files that do not support syncing, such as pipes, terminals and some directories.
+/// Does nothing for files that do not support syncing, such as pipes, terminals and some
+/// directories.
 pub fn sync(file: &File) -> io::Result<()> {
     match file.sync_all() {
-        Err(cause) if matches!(Errno::from_io_error(&cause), Some(Errno::INVAL | Errno::NOTSUP)) => Ok(()),
+        Err(cause)
+            if matches!(Errno::from_io_error(&cause), Some(Errno::INVAL | Errno::NOTSUP)) =>
+        {
+            Ok(())
+        }
         result => result,
     }
 }
@@ -91,7 +97,11 @@ pub fn is_stream(path: &Path) -> bool {
 
         match path.read_link() {
             Ok(target) => path = directory.join(target),
-            Err(_) => return path.metadata().is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir()),
+            Err(_) => {
+                return path
+                    .metadata()
+                    .is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir());
+            }
         }
     }
 
@@ -100,7 +110,8 @@ pub fn is_stream(path: &Path) -> bool {
 
 /// Opens a stream (see [`is_stream`]) for writing.
 ///
-/// Opening a named pipe waits for its reader. If the stream is redirected to a regular file, writes append to it.
+/// Opening a named pipe waits for its reader. If the stream is redirected to a regular file, writes
+/// append to it.
 pub fn open_stream(path: &Path) -> io::Result<File> {
     let is_file = path.metadata()?.is_file();
     File::options().write(true).append(is_file).open(path)
@@ -110,7 +121,9 @@ pub fn open_stream(path: &Path) -> io::Result<File> {
 pub fn is_stdout(path: &Path) -> bool {
     let Ok(metadata) = path.metadata() else { return false };
     let Ok(stdout) = rustix::fs::fstat(std::io::stdout()) else { return false };
-    metadata.dev() == stdout.st_dev && metadata.ino() == stdout.st_ino && metadata.rdev() == stdout.st_rdev
+    metadata.dev() == stdout.st_dev
+        && metadata.ino() == stdout.st_ino
+        && metadata.rdev() == stdout.st_rdev
 }
 
 /// What to do if the path of a file to open is a symbolic link.
@@ -163,7 +176,8 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
             _ => {}
         }
 
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+        let mut file =
+            OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
         file.write_all(bytes)?;
         file.sync_all()?;
 
@@ -178,7 +192,11 @@ pub async fn blocking<T: Send + 'static>(
     world: &World,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
-    world.scope.blocking(work).await.map_err(|_| Failure::new(FailureKind::Other, "the command was stopped"))
+    world
+        .scope
+        .blocking(work)
+        .await
+        .map_err(|_| Failure::new(FailureKind::Other, "the command was stopped"))
 }
 
 /// Decodes a path from fstab(5) or the mount table.
@@ -227,7 +245,9 @@ mod tests {
         let open = File::open(&file).unwrap();
         let descriptor = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&open));
         let first = link("first", Path::new(&descriptor));
-        for stream in [Path::new("/dev/null"), Path::new(&descriptor), &first, &link("second", &first)] {
+        for stream in
+            [Path::new("/dev/null"), Path::new(&descriptor), &first, &link("second", &first)]
+        {
             assert!(is_stream(stream), "{}", stream.display());
         }
 
@@ -235,7 +255,14 @@ mod tests {
         assert_eq!(std::fs::read(&file).unwrap(), b"xy", "what a log already contains is kept");
 
         let circle = link("circle", &directory.path().join("circle"));
-        for other in [&file, &none, directory.path(), &link("third", &file), &link("dangling", &none), &circle] {
+        for other in [
+            &file,
+            &none,
+            directory.path(),
+            &link("third", &file),
+            &link("dangling", &none),
+            &circle,
+        ] {
             assert!(!is_stream(other), "{}", other.display());
         }
     }

@@ -60,14 +60,22 @@ mod tests {
 
     #[test]
     fn rates_are_written_as_for_rsync_and_rclone() {
-        let rate = |text: &str| text.parse::<RateLimit>().map(|limit| limit.0.map_or(0, NonZeroU64::get));
-        for (text, bytes) in
-            [("500", 512_000), ("500k", 512_000), ("1.5M", 3 << 19), ("10 MiB/s", 10 << 20), ("2MB", 2_000_000)]
-        {
+        let rate =
+            |text: &str| text.parse::<RateLimit>().map(|limit| limit.0.map_or(0, NonZeroU64::get));
+        for (text, bytes) in [
+            ("500", 512_000),
+            ("500k", 512_000),
+            ("1.5M", 3 << 19),
+            ("10 MiB/s", 10 << 20),
+            ("2MB", 2_000_000),
+        ] {
             assert_eq!(rate(text), Ok(bytes), "{text}");
         }
 
-        assert_eq!([rate("0"), rate("off"), rate("0.1B")], [Ok(0), Ok(0), Err(InvalidRate::TooLow)]);
+        assert_eq!(
+            [rate("0"), rate("off"), rate("0.1B")],
+            [Ok(0), Ok(0), Err(InvalidRate::TooLow)]
+        );
         for wrong in ["", "fast", "-1M", "1e3", "1..2M", "10Mbit", "10Mb", "inf"] {
             assert_eq!(rate(wrong), Err(InvalidRate::Malformed), "{wrong}");
         }

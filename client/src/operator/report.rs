@@ -1,10 +1,11 @@
 //! Reports for operators: the cluster's replies in a machine-readable form.
 //!
-//! A report is made from wire types and implements [`serde::Serialize`]. Its fields, in their order, are the JSON that
-//! commands print. Users rely on them, so a field is never renamed or removed. `None`, which is null in JSON, means that
-//! a value is unknown or does not apply.
+//! A report is made from wire types and implements [`serde::Serialize`]. Its fields, in their
+//! order, are the JSON that commands print. Users rely on them, so a field is never renamed or
+//! removed. `None`, which is null in JSON, means that a value is unknown or does not apply.
 //!
-//! docs/JSON.md is generated from the doc comments of the fields, so these are written for the authors of scripts.
+//! docs/JSON.md is generated from the doc comments of the fields, so these are written for the
+//! authors of scripts.
 //!
 //! Deliberately absent: requests to the cluster, and tables for terminals.
 

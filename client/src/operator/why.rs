@@ -4,7 +4,9 @@ use crate::files::client::Client;
 use crate::files::error::ClientError;
 use crate::operator::failure::Failure;
 use crate::operator::report::moment::span;
-use crate::operator::report::{ChunkAnswer, WhyReport, coding_shortage, event_line, figures, margin_text, words};
+use crate::operator::report::{
+    ChunkAnswer, WhyReport, coding_shortage, event_line, figures, margin_text, words,
+};
 use dfs_core::host::HostDisk;
 use dfs_core::id::{ChunkIndex, NodeId, NodeName};
 use dfs_core::meta::{CopyChange, ReceiptRecord};
@@ -13,8 +15,8 @@ use dfs_core::repair::{ChunkExplanation, NodeVerdict};
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::membership::CopyReason;
 use dfs_core::wire::metadata::{
-    BlobReference, ChunkTotals, ExplainChunks, Health, KeptBlob, NodeMode, ReceiptFilter, ReferenceNames,
-    StorageNodeInfo,
+    BlobReference, ChunkTotals, ExplainChunks, Health, KeptBlob, NodeMode, ReceiptFilter,
+    ReferenceNames, StorageNodeInfo,
 };
 
 /// Maximum number of receipts, of events and of other references that are shown.
@@ -33,10 +35,13 @@ struct ReferenceHealth {
 pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure> {
     let mut others = other_references(client, &name).await?;
     let info = match client.tree().stat(name).await {
-        // A deleted file can still have references, such as older versions. Explain the least healthy one.
+        // A deleted file can still have references, such as older versions. Explain the least
+        // healthy one.
         Err(ClientError::NotFound { .. }) if !others.is_empty() => {
             let ReferenceHealth { reference, worst } = others.remove(0);
-            let file = vec![format!("{reference}; no chunk under this name is in a worse state than this one")];
+            let file = vec![format!(
+                "{reference}; no chunk under this name is in a worse state than this one"
+            )];
             return Ok(WhyReport::File {
                 file,
                 worst: chunk(client, &worst).await?,
@@ -47,7 +52,8 @@ pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure>
     };
     let others = under_replicated_lines(&others);
 
-    let ranges = client.tree().extents(info.revision()).await?.iter().map(words::chunk_range).collect();
+    let ranges =
+        client.tree().extents(info.revision()).await?.iter().map(words::chunk_range).collect();
     let Some(worst) = client.admin().explain(ranges).await? else {
         let contents = if info.size == 0 { "empty" } else { "one hole" };
         return Ok(WhyReport::FileWithoutChunks {
@@ -56,15 +62,23 @@ pub async fn file(client: &Client, name: FileName) -> Result<WhyReport, Failure>
         });
     };
 
-    let line = format!("{}, {}; no chunk of it is in a worse state than this one", info.name, ByteCount(info.size));
+    let line = format!(
+        "{}, {}; no chunk of it is in a worse state than this one",
+        info.name,
+        ByteCount(info.size)
+    );
     Ok(WhyReport::File { file: vec![line], worst: chunk(client, &worst).await?, others })
 }
 
 /// Returns the least healthy references with this name, worst first.
 ///
 /// The file that currently has the name is not included.
-async fn other_references(client: &Client, name: &FileName) -> Result<Vec<ReferenceHealth>, Failure> {
-    let mut listing = client.tree().references(ReferenceNames { prefix: name.into(), is_whole: true });
+async fn other_references(
+    client: &Client,
+    name: &FileName,
+) -> Result<Vec<ReferenceHealth>, Failure> {
+    let mut listing =
+        client.tree().references(ReferenceNames { prefix: name.into(), is_whole: true });
     let mut references = Vec::new();
 
     while let Some(entry) = listing.next().await? {
@@ -100,7 +114,10 @@ fn under_replicated_lines(references: &[ReferenceHealth]) -> Vec<String> {
 fn redundancy_text(explanation: &ChunkExplanation) -> String {
     let chunk = &explanation.chunk;
     let Some(stripe) = &*explanation.stripe else {
-        return format!("{chunk} has {} of {} live copies", explanation.live, explanation.replication);
+        return format!(
+            "{chunk} has {} of {} live copies",
+            explanation.live, explanation.replication
+        );
     };
 
     let stage = stripe.stage.word();
@@ -118,28 +135,40 @@ async fn stripe_lines(
 ) -> Result<Vec<String>, Failure> {
     let Some(stripe) = &*explanation.stripe else {
         let shortage = if client.is_coding().await? { coding_shortage(nodes) } else { None };
-        return Ok(Vec::from_iter(shortage.map(|shortage| format!("it is not erasure coded: {shortage}"))));
+        return Ok(Vec::from_iter(
+            shortage.map(|shortage| format!("it is not erasure coded: {shortage}")),
+        ));
     };
 
     let shard_line = |(index, holders): &(ChunkIndex, Vec<NodeId>)| {
-        let name =
-            if index.group().is_parity() { format!("parity {}", index.slot()) } else { format!("chunk {index}") };
+        let name = if index.group().is_parity() {
+            format!("parity {}", index.slot())
+        } else {
+            format!("chunk {index}")
+        };
         let holders: Vec<NodeName> = holders.iter().copied().map(NodeName::storage).collect();
-        let place = if holders.is_empty() { "no live node".to_owned() } else { words::names(&holders) };
+        let place =
+            if holders.is_empty() { "no live node".to_owned() } else { words::names(&holders) };
         format!("{name} is on {place}")
     };
     Ok(stripe.shards.iter().map(shard_line).collect())
 }
 
 /// Explains a chunk.
-pub async fn chunk(client: &Client, explanation: &ChunkExplanation) -> Result<ChunkAnswer, Failure> {
+pub async fn chunk(
+    client: &Client,
+    explanation: &ChunkExplanation,
+) -> Result<ChunkAnswer, Failure> {
     let blob = explanation.chunk.blob.number;
     let storage_nodes = client.admin().nodes().await?.storage;
 
     let filter = ReceiptFilter::Chunk(blob, explanation.chunk.index);
     let mut receipts = receipts(client, filter, explanation.stripe.is_some()).await?;
     if receipts.is_empty() {
-        receipts.push("none is kept; at an upload, nodes are chosen by failure domain, free space and load".to_owned());
+        receipts.push(
+            "none is kept; at an upload, nodes are chosen by failure domain, free space and load"
+                .to_owned(),
+        );
     }
 
     let mut chunk_lines = vec![redundancy_text(explanation)];
@@ -181,12 +210,17 @@ fn node_table(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Vec<
     let mut rows = Vec::new();
     for &(verdict, id) in explanation.nodes.iter().take(NODES_MAX) {
         let Some(node) = nodes.iter().find(|node| node.address.node == id) else { continue };
-        let has_other_shard = matches!(verdict, NodeVerdict::Free | NodeVerdict::SameDomain) && has_shard(id);
+        let has_other_shard =
+            matches!(verdict, NodeVerdict::Free | NodeVerdict::SameDomain) && has_shard(id);
         rows.push(NodeRow {
             name: NodeName::storage(id).to_string(),
             place: words::place(node),
             state: words::storage_state(node),
-            verdict: if has_other_shard { "has another member of the stripe" } else { words::verdict_text(verdict) },
+            verdict: if has_other_shard {
+                "has another member of the stripe"
+            } else {
+                words::verdict_text(verdict)
+            },
         });
     }
 
@@ -196,7 +230,9 @@ fn node_table(explanation: &ChunkExplanation, nodes: &[StorageNodeInfo]) -> Vec<
 
     let mut lines = Vec::new();
     for NodeRow { name, place, state, verdict } in rows {
-        lines.push(format!("{name:name_width$}  {place:place_width$}  {state:state_width$}  {verdict}"));
+        lines.push(format!(
+            "{name:name_width$}  {place:place_width$}  {state:state_width$}  {verdict}"
+        ));
     }
     if explanation.nodes.len() > NODES_MAX {
         lines.push(format!("and {} more", explanation.nodes.len() - NODES_MAX));
@@ -218,14 +254,17 @@ pub async fn node(client: &Client, name: NodeName) -> Result<WhyReport, Failure>
     let ChunkTotals { chunks, under_replicated, unavailable, .. } = totals;
 
     let all_events = client.admin().events(0).await?;
-    let node_events = all_events.iter().filter(|(_, event)| event.decision.storage_node() == Some(name.id));
-    let events: Vec<String> = node_events.map(|(number, event)| event_line(*number, event)).collect();
+    let node_events =
+        all_events.iter().filter(|(_, event)| event.decision.storage_node() == Some(name.id));
+    let events: Vec<String> =
+        node_events.map(|(number, event)| event_line(*number, event)).collect();
 
     Ok(WhyReport::Node {
         node: vec![format!("{name} in {} is {state}", words::place(&info))],
         disk: disk_line(&info).into_iter().collect(),
         chunks: vec![format!(
-            "{chunks} count on it; without it {under_replicated} lack a copy, and {unavailable} have none"
+            "{chunks} count on it; without it {under_replicated} lack a copy, and {unavailable} \
+             have none"
         )],
         next: vec![next_for_node(&info, name, totals)],
         events: events[events.len().saturating_sub(HISTORY_MAX)..].to_vec(),
@@ -255,30 +294,47 @@ fn disk_line(info: &StorageNodeInfo) -> Option<String> {
 fn next_for_node(info: &StorageNodeInfo, name: NodeName, totals: ChunkTotals) -> String {
     if let Some(HostDisk { host, disk }) = failed_disk(info) {
         if totals.unavailable > 0 {
-            return "keep the disk, and try to mount it again: it has the only copies of some chunks".to_owned();
+            return "keep the disk, and try to mount it again: it has the only copies of some \
+                    chunks"
+                .to_owned();
         }
         let directory = words::argument(disk.directory.clone());
-        return format!("mount a new disk there, and run on {host}: `dfs-cli disks replace {directory}`");
+        return format!(
+            "mount a new disk there, and run on {host}: `dfs-cli disks replace {directory}`"
+        );
     }
 
     match (info.mode, info.health) {
         (NodeMode::Active, Health::Dead) if info.disk.is_some() && totals.unavailable == 0 => {
             format!(
-                "start its host and its service, and see `dfs-cli doctor` there; if the host is lost, run `dfs-cli nodes remove --host {}`",
+                "start its host and its service, and see `dfs-cli doctor` there; if the host is \
+                 lost, run `dfs-cli nodes remove --host {}`",
                 info.location.host
             )
         }
-        (_, Health::Dead) if totals.unavailable > 0 => "start it: it has the only copies of some chunks".to_owned(),
-        (NodeMode::Maintenance { .. }, Health::Dead) => "start it before its maintenance ends".to_owned(),
+        (_, Health::Dead) if totals.unavailable > 0 => {
+            "start it: it has the only copies of some chunks".to_owned()
+        }
+        (NodeMode::Maintenance { .. }, Health::Dead) => {
+            "start it before its maintenance ends".to_owned()
+        }
         (NodeMode::Draining, _) if totals.under_replicated == 0 => {
             format!("switch it off, and run `dfs-cli nodes remove {name}`")
         }
         (NodeMode::Draining, _) => format!("`dfs-cli drain {name}` shows what the drain waits for"),
         (_, Health::Dead) => format!("start it, or run `dfs-cli nodes remove {name}`"),
-        (_, Health::Suspect | Health::Unknown) => "it is used again with its next heartbeat".to_owned(),
-        _ if info.unreachable.is_some() => format!("let other nodes reach {} by UDP", info.address.address),
-        _ if info.load.is_some_and(|load| load.disk_hangs) => "check its disk, which does not respond".to_owned(),
-        _ if info.load.is_some_and(|load| load.refuses_chunks) => "make room on its disk, or see its log".to_owned(),
+        (_, Health::Suspect | Health::Unknown) => {
+            "it is used again with its next heartbeat".to_owned()
+        }
+        _ if info.unreachable.is_some() => {
+            format!("let other nodes reach {} by UDP", info.address.address)
+        }
+        _ if info.load.is_some_and(|load| load.disk_hangs) => {
+            "check its disk, which does not respond".to_owned()
+        }
+        _ if info.load.is_some_and(|load| load.refuses_chunks) => {
+            "make room on its disk, or see its log".to_owned()
+        }
         _ if info.slow => "check its disk".to_owned(),
         _ => "nothing to do".to_owned(),
     }
@@ -287,14 +343,17 @@ fn next_for_node(info: &StorageNodeInfo, name: NodeName, totals: ChunkTotals) ->
 /// Describes the latest replica changes that match `filter`.
 ///
 /// `is_shard` is true if the chunk is known to be a shard of a stripe.
-async fn receipts(client: &Client, filter: ReceiptFilter, is_shard: bool) -> Result<Vec<String>, Failure> {
+async fn receipts(
+    client: &Client,
+    filter: ReceiptFilter,
+    is_shard: bool,
+) -> Result<Vec<String>, Failure> {
     let receipts = client.admin().receipts(filter, HISTORY_MAX).await?;
     let now = client.admin().status().await?.cluster_time;
 
-    let lines = receipts
-        .iter()
-        .rev()
-        .map(|receipt| format!("{} ago: {}", span(now.since(receipt.at)), receipt_text(receipt, is_shard)));
+    let lines = receipts.iter().rev().map(|receipt| {
+        format!("{} ago: {}", span(now.since(receipt.at)), receipt_text(receipt, is_shard))
+    });
     Ok(lines.collect())
 }
 
@@ -305,7 +364,12 @@ fn receipt_text(receipt: &ReceiptRecord, is_shard: bool) -> String {
     let is_parity = index.group().is_parity();
     let is_shard = is_shard || is_parity;
     let chunk = if is_parity {
-        format!("parity {} of group {} of blob {}", index.slot(), index.group().data(), receipt.chunk.blob.number)
+        format!(
+            "parity {} of group {} of blob {}",
+            index.slot(),
+            index.group().data(),
+            receipt.chunk.blob.number
+        )
     } else {
         receipt.chunk.to_string()
     };
@@ -313,7 +377,9 @@ fn receipt_text(receipt: &ReceiptRecord, is_shard: bool) -> String {
     let (target, replaced, reason) = match receipt.change {
         CopyChange::Missing => return format!("{chunk} was missing on {source}"),
         CopyChange::Damaged => return format!("{chunk} was damaged on {source}"),
-        CopyChange::Made { target, replaced, reason, .. } => (NodeName::storage(target), replaced, reason),
+        CopyChange::Made { target, replaced, reason, .. } => {
+            (NodeName::storage(target), replaced, reason)
+        }
     };
 
     let old_node = replaced.map_or("a node".to_owned(), |node| NodeName::storage(node).to_string());
@@ -322,7 +388,9 @@ fn receipt_text(receipt: &ReceiptRecord, is_shard: bool) -> String {
         CopyReason::StoreLost | CopyReason::TooFew if is_shard && replaced.is_none() => {
             "a copy of it was missing".to_owned()
         }
-        CopyReason::Misplaced if is_shard => "each member of a stripe needs a disk of its own".to_owned(),
+        CopyReason::Misplaced if is_shard => {
+            "each member of a stripe needs a disk of its own".to_owned()
+        }
         CopyReason::NodeDead => format!("{old_node} was dead"),
         CopyReason::StoreLost => format!("{old_node} had lost its disk"),
         CopyReason::Drain => format!("{old_node} was draining"),

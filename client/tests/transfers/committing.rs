@@ -4,8 +4,8 @@ use crate::fake::{Cluster, content};
 use crate::finding::{download, named, request, upload};
 use bytes::Bytes;
 use dfs_client::{
-    Client, ClientError, DownloadRequest, ErrorKind, FileChange, FileInfo, OperationId, Replace, Source, StageRequest,
-    StagedUpload, UploadRequest,
+    Client, ClientError, DownloadRequest, ErrorKind, FileChange, FileInfo, OperationId, Replace,
+    Source, StageRequest, StagedUpload, UploadRequest,
 };
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{FileTime, WallTime};
@@ -39,7 +39,10 @@ impl FileChange for StubbornAppend<'_> {
     }
 
     async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
-        Ok(Commit { mode: CommitMode::Append, ..Commit::whole(CommitTarget::Inode(self.file.inode), Expect::Any, 4) })
+        Ok(Commit {
+            mode: CommitMode::Append,
+            ..Commit::whole(CommitTarget::Inode(self.file.inode), Expect::Any, 4)
+        })
     }
 
     async fn stage(&mut self, _: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
@@ -108,7 +111,10 @@ async fn all_commits_of_a_write_are_one_request_with_its_operation_and_time() {
     let time = FileTime::from(WallTime(9));
     client.writer().in_operation(OperationId(7)).changed_at(time).write(&mut append).await.unwrap();
 
-    assert_eq!((download(&client, "log").await.unwrap(), append.uploads), (b"some more".to_vec(), 2));
+    assert_eq!(
+        (download(&client, "log").await.unwrap(), append.uploads),
+        (b"some more".to_vec(), 2)
+    );
     let keys: Vec<_> = cluster.metadata.take_commits().iter().map(|commit| commit.key).collect();
     assert_eq!(keys, [keys[0]; 5]);
     assert_eq!((keys[0].operation, keys[0].time), (OperationId(7), time));
@@ -193,7 +199,10 @@ async fn overwriting_keeps_the_inode_and_expects_the_revision() {
 
     let second = client.overwrite(&first, 2, &b"ab"[..]).await.unwrap();
     let third = client.overwrite(&second, 9, &b"z"[..]).await.unwrap();
-    assert_eq!((third.inode, download(&client, "file").await.unwrap()), (first.inode, b"01ab456\0\0z".to_vec()));
+    assert_eq!(
+        (third.inode, download(&client, "file").await.unwrap()),
+        (first.inode, b"01ab456\0\0z".to_vec())
+    );
 
     let error = client.overwrite(&second, 0, &b"late"[..]).await.unwrap_err();
     assert!(matches!(&error, ClientError::Replaced { name } if *name == first.name), "{error}");
@@ -207,15 +216,17 @@ async fn a_full_file_is_merged_and_its_reader_continues_with_the_new_blobs() {
     let cluster = Cluster::start();
     let client = cluster.client();
 
-    // Overwrite all but the last chunk of the first blob, so that the file ends with two small extents. A merge uploads both again.
+    // Overwrite all but the last chunk of the first blob, so that the file ends with two small
+    // extents. A merge uploads both again.
     let first = upload(&client, "file", 40 * CHUNK).await.unwrap();
     let earlier = client.overwrite(&first, 0, &vec![7; 39 * CHUNK][..]).await.unwrap();
     let file = client.overwrite(&earlier, 38 * CHUNK as u64, &vec![7; CHUNK][..]).await.unwrap();
     let mut expected = content(40 * CHUNK).to_vec();
     expected[..39 * CHUNK].fill(7);
 
-    let mut reader =
-        client.download(&file, &DownloadRequest { parallel: Some(1), ..DownloadRequest::default() }).unwrap();
+    let mut reader = client
+        .download(&file, &DownloadRequest { parallel: Some(1), ..DownloadRequest::default() })
+        .unwrap();
     let first_piece = reader.next().await.unwrap().unwrap();
 
     // Force the next append to merge, and expire the revisions that still use the first blob.
@@ -224,7 +235,8 @@ async fn a_full_file_is_merged_and_its_reader_continues_with_the_new_blobs() {
     cluster.metadata.take_commits();
 
     client.append("file", &b"end"[..]).await.unwrap();
-    let modes: Vec<_> = cluster.metadata.take_commits().iter().map(|commit| commit.request.mode).collect();
+    let modes: Vec<_> =
+        cluster.metadata.take_commits().iter().map(|commit| commit.request.mode).collect();
     assert_eq!(modes, [CommitMode::Append, CommitMode::Merge, CommitMode::Append]);
     assert!(!cluster.metadata.with(|files| files.uses(file.inode, first.blob.unwrap())));
 

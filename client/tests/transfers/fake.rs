@@ -1,6 +1,7 @@
 //! A fake cluster in memory.
 //!
-//! Its nodes have real network endpoints on loopback, but store everything in maps. Tests can switch faults on and off.
+//! Its nodes have real network endpoints on loopback, but store everything in maps. Tests can
+//! switch faults on and off.
 
 use crate::metadata::Metadata;
 use crate::storage::{Fault, Storage};
@@ -46,25 +47,45 @@ impl Cluster {
         let bind = |role, id: u64| {
             let identity = issue_identity(&authority, &world, role, &id.to_string());
             let listen = (Ipv4Addr::LOCALHOST, 0).into();
-            Endpoint::bind(&world, identity, EndpointSettings { listen, ..EndpointSettings::default() }).unwrap()
+            Endpoint::bind(
+                &world,
+                identity,
+                EndpointSettings { listen, ..EndpointSettings::default() },
+            )
+            .unwrap()
         };
-        let address =
-            |endpoint: &Endpoint, id| NodeAddress { node: NodeId(id), address: endpoint.local_address().unwrap() };
+        let address = |endpoint: &Endpoint, id| NodeAddress {
+            node: NodeId(id),
+            address: endpoint.local_address().unwrap(),
+        };
 
-        let metadata_endpoints: Vec<Endpoint> = (1..=3).map(|id| bind(Role::Metadata, id)).collect();
-        let members = metadata_endpoints.iter().zip(1..).map(|(endpoint, id)| address(endpoint, id)).collect();
+        let metadata_endpoints: Vec<Endpoint> =
+            (1..=3).map(|id| bind(Role::Metadata, id)).collect();
+        let members = metadata_endpoints
+            .iter()
+            .zip(1..)
+            .map(|(endpoint, id)| address(endpoint, id))
+            .collect();
 
-        let storage_endpoints: Vec<Endpoint> = (1..=count).map(|id| bind(Role::Storage, id)).collect();
+        let storage_endpoints: Vec<Endpoint> =
+            (1..=count).map(|id| bind(Role::Storage, id)).collect();
         let nodes: Vec<NodeAddress> =
             storage_endpoints.iter().zip(1..).map(|(endpoint, id)| address(endpoint, id)).collect();
-        let storage: Vec<Arc<Storage>> = nodes.iter().map(|node| Arc::new(Storage::new(node.node))).collect();
+        let storage: Vec<Arc<Storage>> =
+            nodes.iter().map(|node| Arc::new(Storage::new(node.node))).collect();
         let metadata = Arc::new(Metadata::new(members, nodes));
 
         for (endpoint, id) in metadata_endpoints.iter().zip(1..) {
-            world.scope.spawn_transient(TaskName::Listener, endpoint.serve(metadata.member(&world, NodeId(id))));
+            world.scope.spawn_transient(
+                TaskName::Listener,
+                endpoint.serve(metadata.member(&world, NodeId(id))),
+            );
         }
         for (endpoint, node) in storage_endpoints.iter().zip(&storage) {
-            world.scope.spawn_transient(TaskName::Listener, endpoint.serve(node.dispatch(&world, &storage)));
+            world.scope.spawn_transient(
+                TaskName::Listener,
+                endpoint.serve(node.dispatch(&world, &storage)),
+            );
         }
 
         let endpoints = metadata_endpoints.into_iter().chain(storage_endpoints).collect();
@@ -102,16 +123,25 @@ impl Cluster {
 
     /// Creates a directory with a cluster file, and with a certificate and key for a new client.
     pub fn directory(&self) -> TempDir {
-        let credentials = self.authority.issue(Role::Client, "stranger", YEAR, self.world.wall_clock.now()).unwrap();
+        let credentials = self
+            .authority
+            .issue(Role::Client, "stranger", YEAR, self.world.wall_clock.now())
+            .unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
+        let write =
+            |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
 
         write("ca.pem", self.authority.certificate_pem());
         write("client.pem", &credentials.certificate_pem);
         write("client.key", &credentials.key_pem);
-        std::fs::set_permissions(directory.path().join("client.key"), Permissions::from_mode(0o600)).unwrap();
+        std::fs::set_permissions(
+            directory.path().join("client.key"),
+            Permissions::from_mode(0o600),
+        )
+        .unwrap();
 
-        let addresses: Vec<String> = self.metadata.addresses().iter().map(SocketAddr::to_string).collect();
+        let addresses: Vec<String> =
+            self.metadata.addresses().iter().map(SocketAddr::to_string).collect();
         let paths = r#"ca = "ca.pem"
 certificate = "client.pem"
 key = "client.key""#;
@@ -162,7 +192,12 @@ impl Drop for Cluster {
 /// Issues a certificate and key that are valid for a year.
 fn issue_identity(authority: &Authority, world: &World, role: Role, name: &str) -> Identity {
     let credentials = authority.issue(role, name, YEAR, world.wall_clock.now()).unwrap();
-    Identity::from_pem(authority.certificate_pem(), &credentials.certificate_pem, &credentials.key_pem).unwrap()
+    Identity::from_pem(
+        authority.certificate_pem(),
+        &credentials.certificate_pem,
+        &credentials.key_pem,
+    )
+    .unwrap()
 }
 
 /// Returns `length` pseudo-random bytes, which are the same in each call.

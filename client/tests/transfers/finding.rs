@@ -81,14 +81,19 @@ impl Network for OneHost {
 async fn a_cluster_whose_addresses_have_all_changed_is_found_through_its_host_name() {
     let cluster = Cluster::start();
     let address: Arc<Mutex<Option<SocketAddr>>> = Arc::default();
-    let network = Arc::new(OneHost { network: cluster.world.network.clone(), address: address.clone() });
+    let network =
+        Arc::new(OneHost { network: cluster.world.network.clone(), address: address.clone() });
     let world = World { network, ..cluster.world.clone() };
     let host: HostAddress = "metadata.example.com:7000".parse().unwrap();
-    let settings = ClientSettings { connect_timeout: Duration::from_secs(1), ..ClientSettings::default() };
+    let settings =
+        ClientSettings { connect_timeout: Duration::from_secs(1), ..ClientSettings::default() };
     let client = cluster.client_in(&world, [host], settings);
 
     let error = client.tree().stat(named("file")).await.unwrap_err().to_string();
-    assert_eq!(error, "cannot connect to metadata.example.com:7000: the host name cannot be resolved");
+    assert_eq!(
+        error,
+        "cannot connect to metadata.example.com:7000: the host name cannot be resolved"
+    );
 
     *address.lock() = Some(cluster.dead_address().await);
     let error = client.tree().stat(named("file")).await.unwrap_err().to_string();
@@ -131,7 +136,11 @@ async fn a_request_waits_for_an_election() {
 async fn a_cluster_without_a_leader_or_without_nodes_is_a_bounded_wait_and_a_clear_error() {
     let cluster = Cluster::start();
     let second = Duration::from_secs(1);
-    let settings = ClientSettings { operation_timeout: second, connect_timeout: second, ..ClientSettings::default() };
+    let settings = ClientSettings {
+        operation_timeout: second,
+        connect_timeout: second,
+        ..ClientSettings::default()
+    };
     let client = cluster.client_with(cluster.metadata.addresses(), settings.clone());
 
     cluster.metadata.elect(None);
@@ -139,7 +148,12 @@ async fn a_cluster_without_a_leader_or_without_nodes_is_a_bounded_wait_and_a_cle
     assert!(matches!(error, ClientError::Unavailable { .. }), "{error}");
 
     let dead_address = cluster.dead_address().await;
-    let error = cluster.client_with(vec![dead_address], settings).tree().stat(named("file")).await.unwrap_err();
+    let error = cluster
+        .client_with(vec![dead_address], settings)
+        .tree()
+        .stat(named("file"))
+        .await
+        .unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
     assert!(error.to_string().contains(&dead_address.to_string()), "{error}");
     assert_eq!(error.kind(), ErrorKind::Unavailable);
@@ -190,16 +204,25 @@ async fn a_deleted_file_is_gone_and_an_unknown_one_is_told_as_such() {
     let info = upload(&client, "file", 100).await.unwrap();
     assert_eq!(client.tree().stat(FileTarget::Inode(info.inode)).await.unwrap(), info);
 
-    assert_eq!(client.tree().delete(named("file"), None).await.unwrap(), FileInfo { links: 0, ..info.clone() });
-    for error in [client.tree().stat(named("file")).await.map(|_| ()), download(&client, "file").await.map(|_| ())] {
+    assert_eq!(
+        client.tree().delete(named("file"), None).await.unwrap(),
+        FileInfo { links: 0, ..info.clone() }
+    );
+    for error in [
+        client.tree().stat(named("file")).await.map(|_| ()),
+        download(&client, "file").await.map(|_| ()),
+    ] {
         let error = error.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::NotFound);
         assert!(error.to_string().contains("no such file: file"), "{error}");
     }
 
     client.tree().purge("file", true).await.unwrap();
-    let error =
-        client.tree().locate_page(info.inode, info.blob.unwrap(), dfs_core::id::GroupIndex(0)).await.unwrap_err();
+    let error = client
+        .tree()
+        .locate_page(info.inode, info.blob.unwrap(), dfs_core::id::GroupIndex(0))
+        .await
+        .unwrap_err();
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");
 
     let error = client.admin().status().await.unwrap_err();
@@ -219,8 +242,10 @@ async fn all_files_below_a_prefix_are_deleted_though_answers_are_lost() {
 
     cluster.metadata.lose_answers(3);
     let mut failures = Vec::new();
-    let removal =
-        client.tree().delete_all("b/", |entry, error| failures.push(format!("{}: {error}", entry.text()))).await;
+    let removal = client
+        .tree()
+        .delete_all("b/", |entry, error| failures.push(format!("{}: {error}", entry.text())))
+        .await;
 
     assert_eq!(failures, [""; 0]);
     assert!(removal.stopped.is_none());
@@ -229,7 +254,8 @@ async fn all_files_below_a_prefix_are_deleted_though_answers_are_lost() {
     assert_eq!(client.tree().list("").next().await.unwrap().unwrap(), other_file);
 
     // The retry after a lost reply gets the original result. A new request finds no file.
-    let deletions = vec![DeleteFile { path: other_file.name.into(), expected: Some(other_file.inode) }];
+    let deletions =
+        vec![DeleteFile { path: other_file.name.into(), expected: Some(other_file.inode) }];
     cluster.metadata.lose_answers(1);
     assert_eq!(client.tree().delete_listed(deletions.clone()).await.unwrap(), [true]);
     assert_eq!(client.tree().delete_listed(deletions).await.unwrap(), [false]);
@@ -240,7 +266,11 @@ async fn all_files_below_a_prefix_are_deleted_though_answers_are_lost() {
 async fn deleting_many_files_stops_when_the_cluster_does_not_answer() {
     let cluster = Cluster::start();
     let second = Duration::from_secs(1);
-    let settings = ClientSettings { operation_timeout: second, connect_timeout: second, ..ClientSettings::default() };
+    let settings = ClientSettings {
+        operation_timeout: second,
+        connect_timeout: second,
+        ..ClientSettings::default()
+    };
     let client = cluster.client_with(cluster.metadata.addresses(), settings);
     let count = 5 * DELETED_FILES_MAX;
     for file in 0..count {

@@ -36,7 +36,8 @@ async fn no_read_waits_for_a_second_because_of_one_bad_node() {
         }
 
         assert!(bytes == content(LENGTH), "{fault:?}");
-        // Allow two seconds, because the machine may be busy. The simulator tests the one-second limit.
+        // Allow two seconds, because the machine may be busy. The simulator tests the one-second
+        // limit.
         assert!(longest_wait < 2 * SECOND, "{fault:?}: {longest_wait:?}");
     }
 }
@@ -44,7 +45,8 @@ async fn no_read_waits_for_a_second_because_of_one_bad_node() {
 #[tokio::test]
 async fn where_all_nodes_are_busy_and_say_so_a_read_waits_for_its_turn() {
     let cluster = Cluster::start();
-    let settings = ClientSettings { stall_timeout: SECOND, read_timeout: SECOND, ..ClientSettings::default() };
+    let settings =
+        ClientSettings { stall_timeout: SECOND, read_timeout: SECOND, ..ClientSettings::default() };
     let client = cluster.client_with(cluster.metadata.addresses(), settings);
     upload(&client, "file", 100_000).await.unwrap();
 
@@ -67,7 +69,8 @@ async fn a_node_that_was_slow_gets_less_work() {
         }
 
         let reads: Vec<u32> = cluster.storage.iter().map(|node| node.reads()).collect();
-        // Of the 82 reads, the slow node gets only the few that started before the client noticed the fault.
+        // Of the 82 reads, the slow node gets only the few that started before the client noticed
+        // the fault.
         assert!(reads[0] <= 10, "{fault:?}: {reads:?}");
     }
 }
@@ -76,7 +79,8 @@ async fn a_node_that_was_slow_gets_less_work() {
 async fn a_read_that_comes_in_drops_is_overtaken() {
     let cluster = Cluster::start();
     let client = cluster.client();
-    let request = UploadRequest { chunk_size: (1024_u32 * 1024).try_into().ok(), ..request("file") };
+    let request =
+        UploadRequest { chunk_size: (1024_u32 * 1024).try_into().ok(), ..request("file") };
     client.upload(content(3 << 20), request).await.unwrap();
 
     // The node never pauses for long, but the whole read would take thirteen seconds.
@@ -98,8 +102,8 @@ async fn without_memory_for_one_more_the_one_that_stands_still_makes_space() {
     let mut reader = client.download(&file, &request).unwrap();
     let mut bytes = reader.next().await.unwrap().unwrap().to_vec();
 
-    // There is memory for three chunks, and the test still holds the first. The node that hangs does not count its
-    // read, so the third counted read is the one that replaces the hanging read.
+    // There is memory for three chunks, and the test still holds the first. The node that hangs
+    // does not count its read, so the third counted read is the one that replaces the hanging read.
     let reads = || cluster.storage.iter().map(|node| node.reads()).sum::<u32>();
     let deadline = Instant::now() + 4 * SECOND;
     while reads() < 3 {

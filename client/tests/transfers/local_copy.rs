@@ -14,7 +14,8 @@ const CHUNK: usize = 2 * BLOCK_BYTES as usize;
 const LENGTH: usize = 3 * 16 * CHUNK + CHUNK + 9;
 
 async fn put(client: &Client) -> FileInfo {
-    let request = UploadRequest { chunk_size: (2 * BLOCK_BYTES).try_into().ok(), ..request("file") };
+    let request =
+        UploadRequest { chunk_size: (2 * BLOCK_BYTES).try_into().ok(), ..request("file") };
     client.upload(content(LENGTH), request).await.unwrap()
 }
 
@@ -34,7 +35,11 @@ async fn a_copy_is_right_up_to_the_first_chunk_that_is_not_whole_or_differs() {
         (LENGTH, LENGTH),
     ] {
         let copy = Cursor::new(whole[..length].to_vec());
-        assert_eq!(client.verified_prefix(&info, copy).await.unwrap(), valid_bytes as u64, "{length}");
+        assert_eq!(
+            client.verified_prefix(&info, copy).await.unwrap(),
+            valid_bytes as u64,
+            "{length}"
+        );
     }
 
     for (flipped_offset, valid_bytes) in
@@ -78,7 +83,8 @@ async fn a_copy_that_cannot_be_read_counts_as_not_there_and_a_revision_that_is_g
 
     client.tree().delete(named("file"), None).await.unwrap();
     client.tree().purge("file", true).await.unwrap();
-    let error = client.verified_prefix(&info, Cursor::new(content(LENGTH).to_vec())).await.unwrap_err();
+    let error =
+        client.verified_prefix(&info, Cursor::new(content(LENGTH).to_vec())).await.unwrap_err();
     assert!(matches!(error, ClientError::NotFound { .. }), "{error}");
 }
 
@@ -90,12 +96,20 @@ async fn the_rest_of_a_revision_is_read_without_what_comes_before() {
 
     let first = 30 * CHUNK;
     let range = Some(ByteRange::From { first: first as u64, last: None });
-    let request = DownloadRequest { range, memory: Some(TransferMemory::default()), ..DownloadRequest::default() };
+    let request = DownloadRequest {
+        range,
+        memory: Some(TransferMemory::default()),
+        ..DownloadRequest::default()
+    };
     let rest = client.download(&info, &request).unwrap().read_all().await.unwrap();
     assert!(rest == content(LENGTH)[first..]);
 
-    let reads: BTreeSet<u32> =
-        cluster.storage.iter().flat_map(|node| node.take_reads()).map(|read| read.chunk.index.0).collect();
+    let reads: BTreeSet<u32> = cluster
+        .storage
+        .iter()
+        .flat_map(|node| node.take_reads())
+        .map(|read| read.chunk.index.0)
+        .collect();
     let chunks = u32::try_from(LENGTH.div_ceil(CHUNK)).unwrap();
     assert_eq!(reads, (30..chunks).collect());
 }

@@ -2,7 +2,9 @@
 
 use crate::namespace::Namespace;
 use dfs_core::checksum::Digest;
-use dfs_core::id::{BlobId, BlobNumber, ChunkIndex, ClusterId, Epoch, GroupIndex, NodeId, RequestId, UploadNonce};
+use dfs_core::id::{
+    BlobId, BlobNumber, ChunkIndex, ClusterId, Epoch, GroupIndex, NodeId, RequestId, UploadNonce,
+};
 use dfs_core::limit::CHUNKS_PER_GROUP;
 use dfs_core::mask::ChunkMask;
 use dfs_core::quorum::WriteQuorum;
@@ -42,7 +44,8 @@ struct State {
     leader: Option<NodeId>,
     /// Number of replies to lose after their requests have been carried out.
     answers_to_lose: u32,
-    /// Number of requests that changed something. In a real cluster, each would be an entry of the Raft log.
+    /// Number of requests that changed something. In a real cluster, each would be an entry of the
+    /// Raft log.
     entries: u32,
     uploads_opened: u64,
     small_blobs_prepared: u64,
@@ -161,7 +164,9 @@ impl Metadata {
         let mut state = self.state.lock();
 
         // A retry gets the upload that the first attempt opened.
-        if let Some((blob, upload)) = state.blobs.iter().find(|(_, blob)| blob.has_nonce(request.nonce)) {
+        if let Some((blob, upload)) =
+            state.blobs.iter().find(|(_, blob)| blob.has_nonce(request.nonce))
+        {
             let first_group = upload.groups.get(&GroupIndex(0)).cloned();
             return Ok(CreatedBlob { blob: *blob, replication: REPLICATION, first_group });
         }
@@ -189,10 +194,18 @@ impl Metadata {
     }
 
     /// Chooses a group's storage nodes. Uses `excluded` nodes only to reach the write quorum.
-    fn place(&self, number: BlobNumber, group: GroupIndex, epoch: Epoch, excluded: &[NodeId]) -> GroupPlacement {
+    fn place(
+        &self,
+        number: BlobNumber,
+        group: GroupIndex,
+        epoch: Epoch,
+        excluded: &[NodeId],
+    ) -> GroupPlacement {
         let preferred_nodes = self.nodes.iter().filter(|node| !excluded.contains(&node.node));
-        let mut nodes: Vec<NodeAddress> = preferred_nodes.copied().take(usize::from(REPLICATION)).collect();
-        let fallback_nodes = self.nodes.iter().filter(|node| excluded.contains(&node.node)).copied();
+        let mut nodes: Vec<NodeAddress> =
+            preferred_nodes.copied().take(usize::from(REPLICATION)).collect();
+        let fallback_nodes =
+            self.nodes.iter().filter(|node| excluded.contains(&node.node)).copied();
         let shortfall = usize::from(QUORUM).saturating_sub(nodes.len());
         nodes.extend(fallback_nodes.take(shortfall));
 
@@ -233,7 +246,9 @@ impl Metadata {
         let mut state = self.state.lock();
         state.check_target(&request.target)?;
 
-        let has_same_target = |blob: &Blob| blob.create.as_ref().is_some_and(|create| create.target == request.target);
+        let has_same_target = |blob: &Blob| {
+            blob.create.as_ref().is_some_and(|create| create.target == request.target)
+        };
         let newest_upload = state.blobs.iter_mut().rev().find(|(_, blob)| has_same_target(blob));
         let Some((id, blob)) = newest_upload else { return Ok(FoundUpload::Nothing) };
 
@@ -253,8 +268,12 @@ impl Metadata {
 
         let groups = blob.groups.len();
         let reported = blob.chunks.len() as u64;
-        let upload =
-            ResumedUpload { blob: *id, replication: REPLICATION, groups: u32::try_from(groups).unwrap(), reported };
+        let upload = ResumedUpload {
+            blob: *id,
+            replication: REPLICATION,
+            groups: u32::try_from(groups).unwrap(),
+            reported,
+        };
 
         // Replace the nonce, so that the previous client can no longer use the upload.
         if create.nonce != request.nonce {
@@ -269,7 +288,8 @@ impl Metadata {
         let mut state = self.state.lock();
         let blob = state.open(request.blob, request.nonce)?;
 
-        let groups = blob.groups.range(request.first..).take(request.limit.min(PAGE_GROUPS_MAX) as usize);
+        let groups =
+            blob.groups.range(request.first..).take(request.limit.min(PAGE_GROUPS_MAX) as usize);
         let groups = groups.map(|(index, placement)| {
             let chunks = blob.chunks.range(index.chunk(0)..=index.chunk(CHUNKS_PER_GROUP - 1));
             let to_record = |(index, chunk): (&ChunkIndex, &StoredChunk)| RecordedChunk {
@@ -324,9 +344,14 @@ impl Metadata {
         }
 
         let last_group = blob.chunks.keys().next_back().ok_or(Refusal::NotFound)?.group().0;
-        let groups = (request.first.0..=last_group).take(request.limit.min(PAGE_GROUPS_MAX) as usize);
+        let groups =
+            (request.first.0..=last_group).take(request.limit.min(PAGE_GROUPS_MAX) as usize);
         let groups = groups.map(|group| blob.locate(GroupIndex(group))).collect();
-        Ok(GroupPage { groups, addresses: self.nodes.clone(), tokens: vec![TOKEN; self.nodes.len()] })
+        Ok(GroupPage {
+            groups,
+            addresses: self.nodes.clone(),
+            tokens: vec![TOKEN; self.nodes.len()],
+        })
     }
 }
 
@@ -334,7 +359,9 @@ impl State {
     /// Refuses an upload that would create a file under an existing name.
     fn check_target(&self, target: &UploadTarget) -> Result<(), Refusal> {
         match target {
-            UploadTarget::Create(path) if self.namespace.find(&FileTarget::Path(path.clone())).is_some() => {
+            UploadTarget::Create(path)
+                if self.namespace.find(&FileTarget::Path(path.clone())).is_some() =>
+            {
                 Err(Refusal::NameExists)
             }
             _ => Ok(()),
@@ -364,8 +391,14 @@ impl State {
 
     /// Records an upload's last chunks. Returns an extent that covers the whole blob.
     fn record_upload(&mut self, upload: &UploadedBytes) -> Result<Extent, Refusal> {
-        let whole_blob =
-            |blob, length: u64, chunk_size| Extent { offset: 0, blob, blob_size: length, chunk_size, from: 0, length };
+        let whole_blob = |blob, length: u64, chunk_size| Extent {
+            offset: 0,
+            blob,
+            blob_size: length,
+            chunk_size,
+            from: 0,
+            length,
+        };
 
         match upload {
             UploadedBytes::Small(small) | UploadedBytes::Ahead(small) => {
@@ -412,8 +445,11 @@ impl Blob {
             }
 
             for chunk in &report.chunks {
-                let is_in_placement = |node: &NodeId| placement.nodes.iter().any(|address| address.node == *node);
-                if chunk.holders.len() < usize::from(QUORUM) || !chunk.holders.iter().all(is_in_placement) {
+                let is_in_placement =
+                    |node: &NodeId| placement.nodes.iter().any(|address| address.node == *node);
+                if chunk.holders.len() < usize::from(QUORUM)
+                    || !chunk.holders.iter().all(is_in_placement)
+                {
                     return Err(Refusal::BadReport);
                 }
 
@@ -444,10 +480,22 @@ impl Blob {
 
         let holders = chunks_by_node
             .into_iter()
-            .map(|(node, held)| GroupHolder { node, held, bad: ChunkMask(0), verified: ChunkMask::EMPTY })
+            .map(|(node, held)| GroupHolder {
+                node,
+                held,
+                bad: ChunkMask(0),
+                verified: ChunkMask::EMPTY,
+            })
             .collect();
         let placement = &self.groups[&group];
-        GroupLocations { blob: placement.blob, group, epoch: placement.epoch, chunks, holders, parity: None.into() }
+        GroupLocations {
+            blob: placement.blob,
+            group,
+            epoch: placement.epoch,
+            chunks,
+            holders,
+            parity: None.into(),
+        }
     }
 }
 
@@ -471,7 +519,9 @@ impl Dispatch for Member {
             macro_rules! change {
                 ($method:ident) => {
                     answer(inbound, metadata, required_leader, |request| {
-                        metadata.once(request, |state, key, request| state.namespace.$method(key, request))
+                        metadata.once(request, |state, key, request| {
+                            state.namespace.$method(key, request)
+                        })
                     })
                     .await
                 };
@@ -479,33 +529,48 @@ impl Dispatch for Member {
 
             let stat = |target| metadata.state.lock().namespace.stat(&target);
             match inbound.method {
-                WhoLeads::METHOD => answer::<WhoLeads>(inbound, metadata, None, |_| Ok(metadata.who_leads())).await,
+                WhoLeads::METHOD => {
+                    answer::<WhoLeads>(inbound, metadata, None, |_| Ok(metadata.who_leads())).await
+                }
                 ShowTime::METHOD => {
-                    answer::<ShowTime>(inbound, metadata, required_leader, |_| Ok(metadata.time())).await
+                    answer::<ShowTime>(inbound, metadata, required_leader, |_| Ok(metadata.time()))
+                        .await
                 }
                 CreateBlob::METHOD => {
-                    answer(inbound, metadata, required_leader, |request| metadata.create(request)).await
+                    answer(inbound, metadata, required_leader, |request| metadata.create(request))
+                        .await
                 }
                 AllocateGroup::METHOD => {
-                    answer(inbound, metadata, required_leader, |request| metadata.allocate(request)).await
+                    answer(inbound, metadata, required_leader, |request| metadata.allocate(request))
+                        .await
                 }
                 PrepareBlob::METHOD => {
-                    answer(inbound, metadata, required_leader, |request| metadata.prepare(&request)).await
+                    answer(inbound, metadata, required_leader, |request| metadata.prepare(&request))
+                        .await
                 }
                 Once::<Commit>::METHOD => {
-                    answer(inbound, metadata, required_leader, |request| metadata.commit(request)).await
+                    answer(inbound, metadata, required_leader, |request| metadata.commit(request))
+                        .await
                 }
                 ResumeUpload::METHOD => {
-                    answer(inbound, metadata, required_leader, |request| metadata.resume(&request)).await
+                    answer(inbound, metadata, required_leader, |request| metadata.resume(&request))
+                        .await
                 }
                 LocateUpload::METHOD => {
-                    answer(inbound, metadata, required_leader, |request| metadata.locate_upload(&request)).await
+                    answer(inbound, metadata, required_leader, |request| {
+                        metadata.locate_upload(&request)
+                    })
+                    .await
                 }
                 LocateGroups::METHOD => {
-                    answer(inbound, metadata, required_leader, |request| metadata.locate(&request)).await
+                    answer(inbound, metadata, required_leader, |request| metadata.locate(&request))
+                        .await
                 }
                 StatFile::METHOD => {
-                    answer(inbound, metadata, required_leader, |request: StatFile| stat(request.target)).await
+                    answer(inbound, metadata, required_leader, |request: StatFile| {
+                        stat(request.target)
+                    })
+                    .await
                 }
                 OpenEntry::METHOD => {
                     let open = |request: OpenEntry| {
@@ -527,7 +592,10 @@ impl Dispatch for Member {
                         is_sealed: false,
                         is_read_only: false.into(),
                     };
-                    answer(inbound, metadata, required_leader, |request: FindEntry| Ok(find(request.target))).await;
+                    answer(inbound, metadata, required_leader, |request: FindEntry| {
+                        Ok(find(request.target))
+                    })
+                    .await;
                 }
                 ListFiles::METHOD => {
                     answer(inbound, metadata, required_leader, |request| {
@@ -570,7 +638,8 @@ async fn answer<R: Request>(
     work: impl FnOnce(R) -> Result<R::Reply, Refusal>,
 ) {
     let leader = metadata.who_leads().leader;
-    let may_serve = required_leader.is_none() || required_leader == leader.map(|leader| leader.node);
+    let may_serve =
+        required_leader.is_none() || required_leader == leader.map(|leader| leader.node);
     let outcome = match inbound.decode::<R>() {
         Ok(_) if !may_serve => Err(Refusal::NotLeader { leader }),
         Ok(request) => work(request),

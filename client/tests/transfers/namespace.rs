@@ -1,6 +1,7 @@
 //! The files, directories and trash of the fake metadata cluster.
 //!
-//! Entries are keyed by their full paths. A directory exists only if a client created it explicitly.
+//! Entries are keyed by their full paths. A directory exists only if a client created it
+//! explicitly.
 
 use dfs_core::id::{BlobNumber, CommitNumber, InodeId, Revision};
 use dfs_core::limit::{RANGE_BYTES, RANGE_EXTENTS_CROWDED};
@@ -58,7 +59,9 @@ impl Namespace {
     pub fn find(&self, target: &FileTarget) -> Option<ListEntry> {
         match target {
             FileTarget::Path(path) => Some(self.entry(*self.names.get(&path.name)?, &path.name)),
-            FileTarget::Inode(inode) | FileTarget::Revision(Revision { inode, .. }) => self.inodes.get(inode).cloned(),
+            FileTarget::Inode(inode) | FileTarget::Revision(Revision { inode, .. }) => {
+                self.inodes.get(inode).cloned()
+            }
         }
     }
 
@@ -87,14 +90,22 @@ impl Namespace {
             })
         };
 
-        let extents = self.revisions.get(&request.revision).ok_or(Refusal::NotFound)?.iter().filter_map(clip).collect();
+        let extents = self
+            .revisions
+            .get(&request.revision)
+            .ok_or(Refusal::NotFound)?
+            .iter()
+            .filter_map(clip)
+            .collect();
         Ok(ExtentList { extents, end: request.span.end() })
     }
 
     pub fn list(&self, request: &ListFiles) -> EntryPage {
         let entries = self.names.iter().map(|(name, inode)| self.entry(*inode, name));
         let mut entries: Vec<_> = entries
-            .filter(|entry| entry.text().starts_with(&request.prefix) && Some(entry.text()) > request.after)
+            .filter(|entry| {
+                entry.text().starts_with(&request.prefix) && Some(entry.text()) > request.after
+            })
             .collect();
         entries.sort_by_key(ListEntry::text);
 
@@ -107,9 +118,13 @@ impl Namespace {
 
     pub fn list_deleted(&self, request: &ListDeleted) -> DeletedPage {
         // Invert the number in the key, so that the newest item of each name sorts first.
-        let key = |item: &DeletedFile| [&item.entry.text()[..], &[0], &(!item.number).to_be_bytes()].concat();
-        let items = self.trash.iter().filter(|item| is_named(item, &request.prefix, request.whole_name));
-        let mut files: Vec<_> = items.filter(|item| Some(key(item)) > request.after).cloned().collect();
+        let key = |item: &DeletedFile| {
+            [&item.entry.text()[..], &[0], &(!item.number).to_be_bytes()].concat()
+        };
+        let items =
+            self.trash.iter().filter(|item| is_named(item, &request.prefix, request.whole_name));
+        let mut files: Vec<_> =
+            items.filter(|item| Some(key(item)) > request.after).cloned().collect();
         files.sort_by_key(|item| (item.entry.text(), Reverse(item.number)));
 
         let next = (files.len() > PAGE).then(|| key(&files[PAGE - 1]));
@@ -117,7 +132,11 @@ impl Namespace {
     }
 
     /// Executes a commit. Its upload is given as one extent.
-    pub fn commit(&mut self, key: RequestKey, commit: Commit<Extent>) -> Result<Committed, Refusal> {
+    pub fn commit(
+        &mut self,
+        key: RequestKey,
+        commit: Commit<Extent>,
+    ) -> Result<Committed, Refusal> {
         let existing_file = match &commit.target {
             CommitTarget::Path(path, _) => self.stat(&FileTarget::Path(path.clone())).ok(),
             CommitTarget::Inode(inode) => Some(self.stat(&FileTarget::Inode(*inode))?),
@@ -127,7 +146,9 @@ impl Namespace {
         };
         match (commit.expect, existing_file.as_ref().map(FileInfo::revision)) {
             (Expect::Absent, Some(_)) => return Err(Refusal::NameExists),
-            (Expect::Revision(expected), actual) if actual != Some(expected) => return Err(Refusal::Replaced),
+            (Expect::Revision(expected), actual) if actual != Some(expected) => {
+                return Err(Refusal::Replaced);
+            }
             _ => {}
         }
 
@@ -141,11 +162,14 @@ impl Namespace {
 
         let previous = edited_file.as_ref().map(FileInfo::revision);
         let mut extents = match commit.base.or(previous) {
-            Some(revision) => self.extents(&ListExtents { revision, span: (0..u64::MAX).into() })?.extents,
+            Some(revision) => {
+                self.extents(&ListExtents { revision, span: (0..u64::MAX).into() })?.extents
+            }
             None => Vec::new(),
         };
 
-        // Write the uploaded ranges over the old extents. An append's offsets count from the end of the file.
+        // Write the uploaded ranges over the old extents. An append's offsets count from the end of
+        // the file.
         let shift = match &edited_file {
             Some(file) if commit.mode == CommitMode::Append => file.size,
             _ => 0,
@@ -154,13 +178,16 @@ impl Namespace {
         for range in commit.ranges.iter().filter(|range| range.is_uploaded()) {
             let offset = shift + range.span.offset;
             let length = range.span.length;
-            extents = overwrite(&extents, Extent { offset, from, length, ..commit.upload.unwrap() });
+            extents =
+                overwrite(&extents, Extent { offset, from, length, ..commit.upload.unwrap() });
             from += length;
         }
 
         let mut file = match (edited_file, &commit.target) {
             (Some(file), _) => file,
-            (None, CommitTarget::Path(path, new)) => self.create(key, &path.name, new.attributes, commit.upload),
+            (None, CommitTarget::Path(path, new)) => {
+                self.create(key, &path.name, new.attributes, commit.upload)
+            }
             (None, _) => return Err(Refusal::UnknownMethod),
         };
         if commit.mode != CommitMode::Merge {
@@ -191,11 +218,19 @@ impl Namespace {
         Ok(FileInfo { links: file.links - 1, ..file })
     }
 
-    pub fn delete_files(&mut self, key: RequestKey, request: DeleteFiles) -> Result<Vec<bool>, Refusal> {
+    pub fn delete_files(
+        &mut self,
+        key: RequestKey,
+        request: DeleteFiles,
+    ) -> Result<Vec<bool>, Refusal> {
         Ok(request.files.into_iter().map(|file| self.delete(key, file).is_ok()).collect())
     }
 
-    pub fn make_directory(&mut self, key: RequestKey, request: MakeDirectory) -> Result<DirectoryInfo, Refusal> {
+    pub fn make_directory(
+        &mut self,
+        key: RequestKey,
+        request: MakeDirectory,
+    ) -> Result<DirectoryInfo, Refusal> {
         let directory = DirectoryInfo {
             snapshot: Default::default(),
             inode: InodeId(self.next_number()),
@@ -214,10 +249,18 @@ impl Namespace {
         Ok(directory)
     }
 
-    pub fn remove_directory(&mut self, key: RequestKey, request: RemoveDirectory) -> Result<(), Refusal> {
+    pub fn remove_directory(
+        &mut self,
+        key: RequestKey,
+        request: RemoveDirectory,
+    ) -> Result<(), Refusal> {
         match self.find(&FileTarget::Path(request.path)) {
-            Some(ListEntry::Directory(directory)) if directory.entries > 0 => return Err(Refusal::DirectoryNotEmpty),
-            Some(ListEntry::Directory(directory)) => self.remove(key, &directory.name, RemovalReason::Deleted),
+            Some(ListEntry::Directory(directory)) if directory.entries > 0 => {
+                return Err(Refusal::DirectoryNotEmpty);
+            }
+            Some(ListEntry::Directory(directory)) => {
+                self.remove(key, &directory.name, RemovalReason::Deleted)
+            }
             _ => return Err(Refusal::NotFound),
         }
         Ok(())
@@ -237,10 +280,14 @@ impl Namespace {
         Ok(entry)
     }
 
-    pub fn set_attributes(&mut self, _: RequestKey, request: SetAttributes) -> Result<ListEntry, Refusal> {
+    pub fn set_attributes(
+        &mut self,
+        _: RequestKey,
+        request: SetAttributes,
+    ) -> Result<ListEntry, Refusal> {
         let mut entry = self.find(&request.target).ok_or(Refusal::NotFound)?;
-        let (ListEntry::File(FileInfo { attributes, .. }) | ListEntry::Directory(DirectoryInfo { attributes, .. })) =
-            &mut entry;
+        let (ListEntry::File(FileInfo { attributes, .. })
+        | ListEntry::Directory(DirectoryInfo { attributes, .. })) = &mut entry;
         *attributes = request.change.apply(*attributes);
 
         self.inodes.insert(entry.inode(), entry.clone());
@@ -249,8 +296,11 @@ impl Namespace {
 
     /// Purges one file at a time, so that clients must ask again.
     pub fn purge(&mut self, _: RequestKey, request: Purge) -> Result<Purged, Refusal> {
-        let position = self.trash.iter().position(|item| is_named(item, &request.prefix, request.whole_name));
-        let Some(ListEntry::File(file)) = position.map(|position| self.trash.remove(position).entry) else {
+        let position =
+            self.trash.iter().position(|item| is_named(item, &request.prefix, request.whole_name));
+        let Some(ListEntry::File(file)) =
+            position.map(|position| self.trash.remove(position).entry)
+        else {
             return Ok(Purged::default());
         };
 
@@ -332,9 +382,13 @@ impl Namespace {
             file.links = file.links.saturating_add_signed(change);
         }
 
-        let parent =
-            name.to_string().rsplit_once('/').and_then(|(parent, _)| self.names.get(&FileName::new(parent).unwrap()));
-        if let Some(ListEntry::Directory(directory)) = parent.and_then(|parent| self.inodes.get_mut(parent)) {
+        let parent = name
+            .to_string()
+            .rsplit_once('/')
+            .and_then(|(parent, _)| self.names.get(&FileName::new(parent).unwrap()));
+        if let Some(ListEntry::Directory(directory)) =
+            parent.and_then(|parent| self.inodes.get_mut(parent))
+        {
             directory.entries = directory.entries.saturating_add_signed(change.into());
             directory.attributes.modified = time;
         }
@@ -350,7 +404,8 @@ fn is_named(item: &DeletedFile, prefix: &[u8], whole_name: bool) -> bool {
 fn overwrite(extents: &[Extent], new: Extent) -> Vec<Extent> {
     let within = |span: FileSpan| {
         extents.iter().filter_map(move |old| {
-            let FileSpan { offset, length } = span.overlap(FileSpan { offset: old.offset, length: old.length })?;
+            let FileSpan { offset, length } =
+                span.overlap(FileSpan { offset: old.offset, length: old.length })?;
             Some(Extent { offset, length, from: old.from + (offset - old.offset), ..*old })
         })
     };

@@ -13,16 +13,19 @@ use std::collections::BTreeSet;
 const BLOCK: usize = BLOCK_BYTES as usize;
 const CHUNK: usize = 3 * BLOCK;
 const GROUP: usize = 16 * CHUNK;
-/// Length of the test file: two full groups of chunks, then one chunk with a full block and 5 bytes.
+/// Length of the test file: two full groups of chunks, then one chunk with a full block and 5
+/// bytes.
 const LENGTH: usize = 2 * GROUP + BLOCK + 5;
 
 async fn put(client: &Client) {
-    let request = UploadRequest { chunk_size: (3 * BLOCK_BYTES).try_into().ok(), ..request("file") };
+    let request =
+        UploadRequest { chunk_size: (3 * BLOCK_BYTES).try_into().ok(), ..request("file") };
     client.upload(content(LENGTH), request).await.unwrap();
 }
 
 async fn get(client: &Client, range: &str) -> Result<Vec<u8>, ClientError> {
-    let request = DownloadRequest { range: Some(range.parse().unwrap()), ..DownloadRequest::default() };
+    let request =
+        DownloadRequest { range: Some(range.parse().unwrap()), ..DownloadRequest::default() };
     let file = client.tree().stat(named("file")).await?;
     client.download(&file, &request)?.read_all().await
 }
@@ -89,7 +92,11 @@ async fn open_ended_ranges_and_suffixes_end_with_the_file() {
         (format!("-{}", LENGTH + 1), 0),
     ] {
         assert!(get(&client, &range).await.unwrap() == whole[from..], "{range}");
-        assert_eq!(blocks_read(&cluster), (from / BLOCK..=last / BLOCK).collect::<Vec<_>>(), "{range}");
+        assert_eq!(
+            blocks_read(&cluster),
+            (from / BLOCK..=last / BLOCK).collect::<Vec<_>>(),
+            "{range}"
+        );
     }
 }
 
@@ -118,7 +125,8 @@ async fn a_part_of_a_chunk_is_checked_as_a_whole_chunk_is() {
         cluster.set_fault(NodeId(1), fault);
         cluster.set_fault(NodeId(3), fault);
 
-        // The faults flip a bit in the middle of a chunk. Read that part of chunk 0, for which the client tries node 1 first.
+        // The faults flip a bit in the middle of a chunk. Read that part of chunk 0, for which the
+        // client tries node 1 first.
         let first = CHUNK / 2 - 10;
         let last = CHUNK / 2 + 10;
         let bytes = get(&client, &format!("{first}-{last}")).await.unwrap();
@@ -136,7 +144,8 @@ async fn an_early_start_delivers_the_first_block_before_others_are_read() {
     for first in [0, CHUNK - 1, CHUNK + 7, LENGTH - 2] {
         let range = Some(format!("{first}-").parse().unwrap());
         let request = DownloadRequest { range, starts_early: true, ..DownloadRequest::default() };
-        let mut reader = client.download(&client.tree().stat(named("file")).await.unwrap(), &request).unwrap();
+        let mut reader =
+            client.download(&client.tree().stat(named("file")).await.unwrap(), &request).unwrap();
 
         let end = (first + 1).next_multiple_of(BLOCK).min(LENGTH);
         assert!(reader.next().await.unwrap().unwrap() == whole[first..end], "{first}");

@@ -73,7 +73,10 @@ async fn a_chunk_without_any_good_replica_is_an_error_that_names_it() {
     cluster.set_fault(NodeId(3), Fault::Lying);
 
     let error = download(&client, "file").await.unwrap_err();
-    assert!(matches!(&error, ClientError::ChunkUnreadable { attempts, .. } if attempts.len() == 3), "{error}");
+    assert!(
+        matches!(&error, ClientError::ChunkUnreadable { attempts, .. } if attempts.len() == 3),
+        "{error}"
+    );
     assert!(error.to_string().contains(&format!("chunk {}:0", info.blob.unwrap())), "{error}");
     assert_eq!(error.kind(), ErrorKind::Storage);
 }

@@ -2,7 +2,9 @@
 
 use crate::fake::Cluster;
 use crate::finding::{download, named, upload};
-use dfs_client::{Client, EarlierOperation, FileTarget, Replace, Restoration, RestoreScope, WallTime};
+use dfs_client::{
+    Client, EarlierOperation, FileTarget, Replace, Restoration, RestoreScope, WallTime,
+};
 use dfs_core::limit::DELETED_DIRECTORIES_MAX;
 use dfs_core::wire::metadata::{AttributeChange, FileAttributes, ListEntry};
 use std::time::Duration;
@@ -37,13 +39,17 @@ fn attributes(entry: &ListEntry) -> FileAttributes {
 }
 
 async fn delete(client: &Client, prefix: &str) {
-    let removal = client.tree().delete_all(prefix, |entry, error| panic!("{}: {error}", entry.text())).await;
+    let removal =
+        client.tree().delete_all(prefix, |entry, error| panic!("{}: {error}", entry.text())).await;
     assert!(removal.stopped.is_none());
 }
 
 /// Restores the deleted entries below `p/`. Panics on any failure.
 async fn restore(client: &Client, scope: RestoreScope) -> Restoration {
-    let restoration = client.tree().restore_all("p/", scope, |entry, error| panic!("{}: {error}", entry.text())).await;
+    let restoration = client
+        .tree()
+        .restore_all("p/", scope, |entry, error| panic!("{}: {error}", entry.text()))
+        .await;
     assert!(restoration.stopped.is_none(), "{restoration:?}");
     restoration
 }
@@ -62,8 +68,9 @@ async fn the_last_operation_is_undone_with_its_directories_and_links() {
     let before = entries(&client, "p/").await;
     delete(&client, "p/").await;
     assert_eq!(entries(&client, "").await, []);
-    let in_trash =
-        async |entry: &ListEntry| client.tree().find(FileTarget::Inode(entry.inode())).await.unwrap().unwrap();
+    let in_trash = async |entry: &ListEntry| {
+        client.tree().find(FileTarget::Inode(entry.inode())).await.unwrap().unwrap()
+    };
     let attributes_in_trash = attributes(&in_trash(&before[0]).await);
 
     let restoration = restore(&client, RestoreScope::LastOperation).await;
@@ -72,7 +79,10 @@ async fn the_last_operation_is_undone_with_its_directories_and_links() {
 
     let after = entries(&client, "p/").await;
     let identity = |entry: &ListEntry| (entry.text(), entry.inode(), attributes(entry).mode);
-    assert_eq!(after.iter().map(identity).collect::<Vec<_>>(), before.iter().map(identity).collect::<Vec<_>>());
+    assert_eq!(
+        after.iter().map(identity).collect::<Vec<_>>(),
+        before.iter().map(identity).collect::<Vec<_>>()
+    );
     assert_eq!(
         attributes(&after[0]),
         attributes_in_trash,
@@ -95,7 +105,11 @@ async fn a_tree_with_more_directories_than_a_client_remembers_is_deleted_and_res
     }
 
     let identities = async || -> Vec<_> {
-        entries(&client, "").await.iter().map(|entry| (entry.text(), entry.inode(), attributes(entry).mode)).collect()
+        entries(&client, "")
+            .await
+            .iter()
+            .map(|entry| (entry.text(), entry.inode(), attributes(entry).mode))
+            .collect()
     };
     let before = identities().await;
 
@@ -148,7 +162,10 @@ async fn a_replaced_file_is_restored_with_its_inode() {
     assert_eq!(download(&client, "file").await.unwrap(), b"new");
 
     client.tree().restore(&named("file"), named("file"), Replace::Never).await.unwrap_err();
-    assert_eq!(client.tree().restore(&named("file"), named("file"), Replace::Any).await.unwrap().inode, old.inode);
+    assert_eq!(
+        client.tree().restore(&named("file"), named("file"), Replace::Any).await.unwrap().inode,
+        old.inode
+    );
     assert_eq!(download(&client, "file").await.unwrap(), b"old");
 }
 
@@ -157,12 +174,15 @@ async fn copied_directories_keep_their_times() {
     let cluster = Cluster::start();
     let client = cluster.client();
     create_tree(&client).await;
-    let change = AttributeChange { modified: Some(WallTime(3).into()), ..AttributeChange::default() };
+    let change =
+        AttributeChange { modified: Some(WallTime(3).into()), ..AttributeChange::default() };
     client.tree().set_attributes(named("p"), change, None).await.unwrap();
 
-    let totals = client.tree().copy_directory(&named("p"), &named("q"), Replace::Never).await.unwrap();
+    let totals =
+        client.tree().copy_directory(&named("p"), &named("q"), Replace::Never).await.unwrap();
     assert_eq!((totals.files, totals.directories), (2, 2));
 
-    let attributes_below = async |prefix| entries(&client, prefix).await.iter().map(attributes).collect::<Vec<_>>();
+    let attributes_below =
+        async |prefix| entries(&client, prefix).await.iter().map(attributes).collect::<Vec<_>>();
     assert_eq!(attributes_below("q/").await, attributes_below("p/").await);
 }

@@ -91,7 +91,11 @@ impl Source for FailingSource<'_> {
 async fn upload_half(cluster: &Cluster) -> u64 {
     let client = cluster.client();
     let progress = RecordedProgress::default();
-    let source = FailingSource { bytes: content(SIZE), durable_bytes: &progress.advanced, fail_at: SIZE as u64 / 2 };
+    let source = FailingSource {
+        bytes: content(SIZE),
+        durable_bytes: &progress.advanced,
+        fail_at: SIZE as u64 / 2,
+    };
 
     let error = client.upload(source, resuming(Resume::SameTime, &progress)).await.unwrap_err();
     assert!(matches!(error, ClientError::Source(_)), "{error}");
@@ -124,7 +128,8 @@ async fn an_upload_that_broke_off_at_half_sends_only_the_rest() {
     let already_stored = progress.already_stored.lock().unwrap();
     // All acknowledged chunks are stored. Chunks that were being sent may be stored too.
     assert!(
-        already_stored.bytes >= durable_bytes && already_stored.bytes <= durable_bytes + 6 * CHUNK as u64,
+        already_stored.bytes >= durable_bytes
+            && already_stored.bytes <= durable_bytes + 6 * CHUNK as u64,
         "{already_stored:?}, {durable_bytes}"
     );
     assert_eq!(
@@ -166,8 +171,10 @@ async fn what_became_durable_with_nobody_to_tell_is_found_with_the_nodes() {
     assert_eq!(download(&client, "file").await.unwrap(), content(SIZE));
 
     // The first six chunks were not written again under another epoch.
-    let rewritten_chunks =
-        cluster.storage[0].chunks().into_iter().filter(|(index, epoch)| index.0 < 6 && *epoch > Epoch::FIRST);
+    let rewritten_chunks = cluster.storage[0]
+        .chunks()
+        .into_iter()
+        .filter(|(index, epoch)| index.0 < 6 && *epoch > Epoch::FIRST);
     assert_eq!(rewritten_chunks.count(), 0);
 }
 
@@ -185,7 +192,10 @@ async fn a_node_that_does_not_answer_does_not_stop_a_resumed_upload() {
         let progress = RecordedProgress::default();
         client.upload(content(SIZE), resuming(Resume::SameTime, &progress)).await.unwrap();
 
-        assert!(progress.already_stored.lock().unwrap().bytes >= durable_bytes, "two of three copies are reported");
+        assert!(
+            progress.already_stored.lock().unwrap().bytes >= durable_bytes,
+            "two of three copies are reported"
+        );
         assert_eq!(download(&client, "file").await.unwrap(), content(SIZE));
     }
 }
@@ -223,7 +233,8 @@ async fn another_source_or_other_parameters_start_over_and_say_so() {
 
     let client = cluster.client();
     let progress = RecordedProgress::default();
-    let newer_source = UploadRequest { attributes: WallTime(6).into(), ..resuming(Resume::SameTime, &progress) };
+    let newer_source =
+        UploadRequest { attributes: WallTime(6).into(), ..resuming(Resume::SameTime, &progress) };
     client.upload(content(SIZE), newer_source).await.unwrap();
 
     assert_eq!(*progress.restarted.lock(), Some(UploadDifference::Modified));
@@ -244,7 +255,10 @@ async fn another_source_of_the_same_size_and_time_starts_over_if_its_first_chunk
 
     assert!(download(&client, "file").await.unwrap() == new_content, "two sources are not mixed");
     assert_eq!((progress.chunks_already_stored(), cluster.metadata.uploads_opened()), (None, 2));
-    assert_eq!((progress.other_bytes.into_inner(), progress.advanced.into_inner()), (1, SIZE as u64));
+    assert_eq!(
+        (progress.other_bytes.into_inner(), progress.advanced.into_inner()),
+        (1, SIZE as u64)
+    );
 }
 
 #[tokio::test]
@@ -274,13 +288,20 @@ async fn a_resumed_upload_sends_again_what_differs_and_nothing_else() {
         let progress = RecordedProgress::default();
         client.upload(Bytes::from(new_content.clone()), resuming(resume, &progress)).await.unwrap();
 
-        assert!(download(&client, "file").await.unwrap() == new_content, "what is read back is the second source");
+        assert!(
+            download(&client, "file").await.unwrap() == new_content,
+            "what is read back is the second source"
+        );
         assert_eq!(*progress.differed.lock(), [ChunkIndex(3), ChunkIndex(9)]);
 
         let already_stored = progress.already_stored.lock().unwrap();
         let expected_bytes = SIZE - already_stored.chunks as usize * CHUNK + 2 * CHUNK;
         assert_eq!(received(&cluster) - bytes_before, expected_bytes as u64);
-        assert_eq!(progress.advanced.into_inner(), SIZE as u64, "what was compared counts as progress");
+        assert_eq!(
+            progress.advanced.into_inner(),
+            SIZE as u64,
+            "what was compared counts as progress"
+        );
     }
 }
 

@@ -8,8 +8,8 @@ use dfs_core::refusal::Refusal;
 use dfs_core::token::CopyProof;
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
-    ChunkWritten, FoundBytes, HeldChunk, HeldChunkList, HeldChunks, ReadAnswer, ReadChunk, ReadTrailer, WriteAnswer,
-    WriteChunk, WriteReply, WriteTrailer,
+    ChunkWritten, FoundBytes, HeldChunk, HeldChunkList, HeldChunks, ReadAnswer, ReadChunk,
+    ReadTrailer, WriteAnswer, WriteChunk, WriteReply, WriteTrailer,
 };
 use dfs_transport::endpoint::{Dispatch, InboundRequest};
 use dfs_transport::exchange::{CallError, Exchange};
@@ -107,7 +107,10 @@ impl Storage {
     /// Waits until the node has no write in progress.
     pub async fn writes_have_ended(&self) {
         let mut writing = self.writing.subscribe();
-        timeout(Duration::from_secs(10), writing.wait_for(|writing| *writing == 0)).await.unwrap().unwrap();
+        timeout(Duration::from_secs(10), writing.wait_for(|writing| *writing == 0))
+            .await
+            .unwrap()
+            .unwrap();
     }
 
     pub fn received(&self) -> u64 {
@@ -148,13 +151,23 @@ impl Storage {
             return None;
         }
 
-        state.chunks.insert((request.chunk(), request.placement.epoch), (bytes.clone(), sums.clone()));
+        state
+            .chunks
+            .insert((request.chunk(), request.placement.epoch), (bytes.clone(), sums.clone()));
         Some(self.node)
     }
 
     /// Returns this node's request handler. `nodes` are all storage nodes of the cluster.
-    pub fn dispatch(self: &Arc<Storage>, world: &World, nodes: &[Arc<Storage>]) -> Arc<dyn Dispatch> {
-        Arc::new(RequestHandler { storage: Arc::clone(self), nodes: nodes.to_vec(), world: world.clone() })
+    pub fn dispatch(
+        self: &Arc<Storage>,
+        world: &World,
+        nodes: &[Arc<Storage>],
+    ) -> Arc<dyn Dispatch> {
+        Arc::new(RequestHandler {
+            storage: Arc::clone(self),
+            nodes: nodes.to_vec(),
+            world: world.clone(),
+        })
     }
 }
 
@@ -192,7 +205,11 @@ impl Dispatch for RequestHandler {
 }
 
 /// Serves a write as its primary: receives the chunk, replicates it and acknowledges it.
-async fn write(storage: &Storage, nodes: &[Arc<Storage>], inbound: InboundRequest) -> Result<(), CallError> {
+async fn write(
+    storage: &Storage,
+    nodes: &[Arc<Storage>],
+    inbound: InboundRequest,
+) -> Result<(), CallError> {
     let request: WriteChunk = inbound.decode()?;
     let mut exchange = inbound.into_exchange();
     if storage.fault() == Fault::Full {
@@ -221,7 +238,8 @@ async fn write(storage: &Storage, nodes: &[Arc<Storage>], inbound: InboundReques
     }
     tokio::time::sleep(delay).await;
 
-    let (_, replicas) = request.placement.primary_and_replicas(request.index).expect("a placement has nodes");
+    let (_, replicas) =
+        request.placement.primary_and_replicas(request.index).expect("a placement has nodes");
     let write_quorum = request.placement.write_quorum.copies;
     let mut holders: Vec<NodeId> = storage.store(&request, &bytes, &sums).into_iter().collect();
     let mut checksum = sums.checksum();
@@ -245,7 +263,9 @@ async fn write(storage: &Storage, nodes: &[Arc<Storage>], inbound: InboundReques
                 let failed = replicas.iter().map(|replica| replica.node);
                 let failed = failed.filter(|node| !holders.contains(node)).collect();
                 let durable = u8::try_from(holders.len()).unwrap();
-                return exchange.refuse(Refusal::TooFewCopies { needed: write_quorum, durable, failed }).await;
+                return exchange
+                    .refuse(Refusal::TooFewCopies { needed: write_quorum, durable, failed })
+                    .await;
             }
         }
     }
@@ -278,11 +298,18 @@ async fn list_chunks(storage: &Storage, inbound: InboundRequest) -> Result<(), C
     for ((chunk, epoch), (_, sums)) in &storage.state.lock().chunks {
         let is_in_group = chunk.blob == placement.blob && chunk.index.group() == placement.group;
         if is_in_group && *epoch == placement.epoch {
-            chunks.push(HeldChunk { index: chunk.index, length: sums.length, checksum: sums.checksum() });
+            chunks.push(HeldChunk {
+                index: chunk.index,
+                length: sums.length,
+                checksum: sums.checksum(),
+            });
         }
     }
 
-    inbound.into_exchange().reply(&HeldChunkList { proofs: vec![CopyProof::default(); chunks.len()], chunks }).await
+    inbound
+        .into_exchange()
+        .reply(&HeldChunkList { proofs: vec![CopyProof::default(); chunks.len()], chunks })
+        .await
 }
 
 /// Serves a read. The node's fault can corrupt, delay or interrupt the reply.
@@ -295,7 +322,9 @@ async fn read(storage: &Storage, inbound: InboundRequest) -> Result<(), CallErro
         state.reads.push(request.clone());
         state.chunks.get(&(request.chunk, request.epoch)).cloned()
     };
-    let Some((mut bytes, mut sums)) = replica else { return exchange.refuse(Refusal::ChunkMissing).await };
+    let Some((mut bytes, mut sums)) = replica else {
+        return exchange.refuse(Refusal::ChunkMissing).await;
+    };
 
     if matches!(storage.fault(), Fault::Rotten | Fault::Lying) {
         let mut corrupted_bytes = bytes.to_vec();

@@ -5,7 +5,8 @@ use crate::finding::{download, request, upload};
 use crate::storage::Fault;
 use bytes::Bytes;
 use dfs_client::{
-    Client, ClientError, ClientSettings, ErrorKind, PipeSource, Progress, Source, TransferFailure, UploadRequest,
+    Client, ClientError, ClientSettings, ErrorKind, PipeSource, Progress, Source, TransferFailure,
+    UploadRequest,
 };
 use dfs_core::id::{Epoch, NodeId};
 use std::io;
@@ -38,7 +39,8 @@ async fn files_of_every_interesting_size_come_back_identical() {
         assert_eq!(info.size, length as u64);
         assert_eq!(download(&client, &name).await.unwrap(), content(length), "{length}");
 
-        // A file of one chunk takes one log entry. A larger file takes one to open the upload, one for each group after the first, and one to commit.
+        // A file of one chunk takes one log entry. A larger file takes one to open the upload, one
+        // for each group after the first, and one to commit.
         let multi_chunk_entries = 1 + u32::try_from(length.div_ceil(group)).unwrap();
         let entries = if length <= CHUNK { 1 } else { multi_chunk_entries };
         assert_eq!(cluster.metadata.entries() - entries_before, entries, "{length}");
@@ -87,7 +89,9 @@ async fn a_primary_that_is_gone_or_wrong_is_replaced() {
         }
 
         let start = Instant::now();
-        upload(&client, "file", 40 * CHUNK).await.unwrap_or_else(|error| panic!("{fault:?}: {error}"));
+        upload(&client, "file", 40 * CHUNK)
+            .await
+            .unwrap_or_else(|error| panic!("{fault:?}: {error}"));
 
         assert!(start.elapsed() < Duration::from_secs(10), "{fault:?}: {:?}", start.elapsed());
         assert_eq!(cluster.metadata.highest_epoch(), Epoch(2), "{fault:?}");
@@ -123,7 +127,8 @@ async fn a_primary_that_dies_on_the_way_is_replaced_and_durable_chunks_are_not_s
 
     assert_eq!(progress.durable_bytes.load(Ordering::Relaxed), 40 * CHUNK as u64);
     assert_eq!(download(&client, "file").await.unwrap(), content(40 * CHUNK));
-    // Allow three replicas of each chunk, plus 16 for the chunks that were in flight when the node hung.
+    // Allow three replicas of each chunk, plus 16 for the chunks that were in flight when the node
+    // hung.
     assert!(cluster.stored_bytes() <= (3 * 40 + 16) * CHUNK as u64);
 }
 
@@ -140,7 +145,10 @@ async fn success_is_never_reported_below_the_write_quorum() {
 
     let is_below_quorum = matches!(
         error,
-        ClientError::ChunkUnwritable { cause: TransferFailure::TooFewCopies { acknowledged: 1, needed: 2 }, .. }
+        ClientError::ChunkUnwritable {
+            cause: TransferFailure::TooFewCopies { acknowledged: 1, needed: 2 },
+            ..
+        }
     );
     assert!(is_below_quorum, "{error}");
     assert!(start.elapsed() < Duration::from_secs(8));
@@ -178,7 +186,8 @@ async fn a_pipe_is_uploaded_in_bounded_memory() {
         }
 
         async fn read(&mut self, max: usize) -> io::Result<Bytes> {
-            let bytes = content(max.min(10_000).min(usize::try_from(self.remaining_bytes).unwrap()));
+            let bytes =
+                content(max.min(10_000).min(usize::try_from(self.remaining_bytes).unwrap()));
             let length = bytes.len() as u64;
             self.remaining_bytes -= length;
 
@@ -210,8 +219,13 @@ async fn a_pipe_is_uploaded_in_bounded_memory() {
     let buffered_bytes = AtomicU64::new(0);
     let peak_bytes = AtomicU64::new(0);
     let length = 100 * CHUNK as u64 + 5;
-    let request = UploadRequest { parallel: Some(4), progress: &Durable(&buffered_bytes), ..request("file") };
-    let source = MeteredSource { remaining_bytes: length, buffered_bytes: &buffered_bytes, peak_bytes: &peak_bytes };
+    let request =
+        UploadRequest { parallel: Some(4), progress: &Durable(&buffered_bytes), ..request("file") };
+    let source = MeteredSource {
+        remaining_bytes: length,
+        buffered_bytes: &buffered_bytes,
+        peak_bytes: &peak_bytes,
+    };
     let info = client.upload(source, request).await.unwrap();
 
     assert_eq!(info.size, length);
@@ -247,7 +261,13 @@ async fn a_source_that_fails_leaves_nothing_visible() {
 /// Tests guarantee A22: the client replaces a hung or dead primary within a second.
 #[tokio::test]
 async fn a_primary_that_hangs_at_any_step_costs_less_than_a_second() {
-    for fault in [Fault::Dead, Fault::Hangs, Fault::HangsMidway, Fault::HangsBeforeAcknowledging, Fault::WaitsForEver] {
+    for fault in [
+        Fault::Dead,
+        Fault::Hangs,
+        Fault::HangsMidway,
+        Fault::HangsBeforeAcknowledging,
+        Fault::WaitsForEver,
+    ] {
         let cluster = Cluster::with_storage_nodes(4);
         let client = cluster.client_with(cluster.metadata.addresses(), ClientSettings::default());
         upload(&client, "warm", 16 * CHUNK).await.unwrap();
@@ -258,7 +278,9 @@ async fn a_primary_that_hangs_at_any_step_costs_less_than_a_second() {
 
         let start = Instant::now();
         // The file has one group of chunks, so the upload meets the broken node only once.
-        upload(&client, "file", 16 * CHUNK).await.unwrap_or_else(|error| panic!("{fault:?}: {error}"));
+        upload(&client, "file", 16 * CHUNK)
+            .await
+            .unwrap_or_else(|error| panic!("{fault:?}: {error}"));
 
         // Allow extra time for the rest of the upload, because the machine may be busy.
         assert!(start.elapsed() < Duration::from_millis(2_500), "{fault:?}: {:?}", start.elapsed());

@@ -51,7 +51,8 @@ fn library_digests(pair: &[u8; PAIR_BYTES]) -> [Digest; 2] {
 #[cfg(any(target_arch = "x86_64", test))]
 fn passes_self_check(kernel: Kernel) -> bool {
     // Knuth's multiplicative hash makes the bytes irregular, and the two halves different.
-    let sample: Vec<u8> = (0..2 * BLOCK_BYTES).map(|index| (index.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
+    let sample: Vec<u8> =
+        (0..2 * BLOCK_BYTES).map(|index| (index.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
     let pair = sample.first_chunk().expect("the sample has two blocks");
 
     kernel(pair) == library_digests(pair)
@@ -75,8 +76,16 @@ mod x86 {
         0x748f_82ee, 0x78a5_636f, 0x84c8_7814, 0x8cc7_0208, 0x90be_fffa, 0xa450_6ceb, 0xbef9_a3f7, 0xc671_78f2,
     ];
     /// FIPS 180-4, section 5.3.3.
-    const INITIAL_STATE: [u32; 8] =
-        [0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab, 0x5be0_cd19];
+    const INITIAL_STATE: [u32; 8] = [
+        0x6a09_e667,
+        0xbb67_ae85,
+        0x3c6e_f372,
+        0xa54f_f53a,
+        0x510e_527f,
+        0x9b05_688c,
+        0x1f83_d9ab,
+        0x5be0_cd19,
+    ];
 
     /// The working variables, packed for the SHA instructions: (A, B, E, F) and (C, D, G, H).
     type State = (__m128i, __m128i);
@@ -104,7 +113,9 @@ mod x86 {
         padding[0] = 0x80;
         padding[56..].copy_from_slice(&(8 * u64::from(BLOCK_BYTES)).to_be_bytes());
 
-        for (first, second) in first.as_chunks().0.iter().zip(second.as_chunks().0).chain([(&padding, &padding)]) {
+        for (first, second) in
+            first.as_chunks().0.iter().zip(second.as_chunks().0).chain([(&padding, &padding)])
+        {
             states = compress(states, [load(first), load(second)]);
         }
         [digest(states[0]), digest(states[1])]
@@ -117,7 +128,10 @@ mod x86 {
         let halves = message.as_chunks().0;
         let swap = _mm_set_epi64x(0x0c0d_0e0f_0809_0a0b, 0x0405_0607_0001_0203);
         let words = |at: usize| {
-            _mm_shuffle_epi8(_mm_set_epi64x(i64::from_le_bytes(halves[at + 1]), i64::from_le_bytes(halves[at])), swap)
+            _mm_shuffle_epi8(
+                _mm_set_epi64x(i64::from_le_bytes(halves[at + 1]), i64::from_le_bytes(halves[at])),
+                swap,
+            )
         };
         [words(0), words(2), words(4), words(6)]
     }
@@ -154,7 +168,8 @@ mod x86 {
     fn digest((abef, cdgh): State) -> Digest {
         let ab = _mm_extract_epi64::<1>(abef);
         let cd = _mm_extract_epi64::<1>(cdgh);
-        let pairs = [ab, cd, _mm_extract_epi64::<0>(abef), _mm_extract_epi64::<0>(cdgh)].map(i64::to_be_bytes);
+        let pairs = [ab, cd, _mm_extract_epi64::<0>(abef), _mm_extract_epi64::<0>(cdgh)]
+            .map(i64::to_be_bytes);
         Digest(pairs.as_flattened().try_into().expect("four times eight bytes"))
     }
 }

@@ -1,7 +1,8 @@
 //! The Reed-Solomon code.
 //!
-//! In GF(2⁸) with the polynomial 0x11d, byte *n* of parity *j* is the sum over *i* of byte *n* of data *i*, divided by (4 + *j*) xor *i*.
-//! This Cauchy matrix (Blömer et al., ICSI TR-95-048, section 4) is the storage format. A library only computes it faster.
+//! In GF(2⁸) with the polynomial 0x11d, byte *n* of parity *j* is the sum over *i* of byte *n* of
+//! data *i*, divided by (4 + *j*) xor *i*. This Cauchy matrix (Blömer et al., ICSI TR-95-048,
+//! section 4) is the storage format. A library only computes it faster.
 
 use super::{DATA_SHARDS, PARITY_SHARDS, SHARDS, Stripe};
 use crate::checksum::ChunkSums;
@@ -25,13 +26,18 @@ const KNOWN_ANSWERS: [[u8; SHARDS]; 7] = [
 /// Comparing parity between hosts is not enough, because both could have the same bug.
 static CODER: LazyLock<Option<Coder>> = LazyLock::new(|| {
     let matrix = Matrix::cauchy(DATA_SHARDS, PARITY_SHARDS).ok()?;
-    [rusty_erasure::coder(matrix.clone()), Coder::new(matrix)].into_iter().flatten().find(gives_known_answers)
+    [rusty_erasure::coder(matrix.clone()), Coder::new(matrix)]
+        .into_iter()
+        .flatten()
+        .find(gives_known_answers)
 });
 
 /// Returns true if `coder` rebuilds each shard of the test vectors from the others.
 fn gives_known_answers(coder: &Coder) -> bool {
-    // 1021 bytes exercise both the main loops of the widest SIMD kernels and their handling of the remainder.
-    let column = |shard: usize| KNOWN_ANSWERS.iter().cycle().take(1021).map(|row| row[shard]).collect();
+    // 1021 bytes exercise both the main loops of the widest SIMD kernels and their handling of the
+    // remainder.
+    let column =
+        |shard: usize| KNOWN_ANSWERS.iter().cycle().take(1021).map(|row| row[shard]).collect();
     let shards: [Vec<u8>; SHARDS] = std::array::from_fn(column);
 
     (0..SHARDS).all(|target| {
@@ -41,7 +47,12 @@ fn gives_known_answers(coder: &Coder) -> bool {
 }
 
 /// Computes the shard `target` from `sources`, which must all be `length` bytes long.
-fn solve(coder: &Coder, sources: &[Option<&[u8]>; SHARDS], target: usize, length: usize) -> Option<Vec<u8>> {
+fn solve(
+    coder: &Coder,
+    sources: &[Option<&[u8]>; SHARDS],
+    target: usize,
+    length: usize,
+) -> Option<Vec<u8>> {
     let plan = coder.decode_plan(&sources.map(|bytes| bytes.is_some()), &[target]).ok()?;
     let mut result = vec![0; length];
     coder.recover_with(&plan, sources, &mut [&mut result[..]]).ok()?;
@@ -50,9 +61,15 @@ fn solve(coder: &Coder, sources: &[Option<&[u8]>; SHARDS], target: usize, length
 
 /// Computes `length` bytes of the shard `target` from the same range of other shards.
 ///
-/// Shorter `sources` are padded with zeros. Returns `None` if there are too few. The caller must check the result against a checksum.
+/// Shorter `sources` are padded with zeros. Returns `None` if there are too few. The caller must
+/// check the result against a checksum.
 #[must_use]
-pub fn decode(stripe: Stripe, sources: [Option<&[u8]>; SHARDS], target: usize, length: usize) -> Option<Vec<u8>> {
+pub fn decode(
+    stripe: Stripe,
+    sources: [Option<&[u8]>; SHARDS],
+    target: usize,
+    length: usize,
+) -> Option<Vec<u8>> {
     let padded: [Option<Cow<'_, [u8]>>; SHARDS] = std::array::from_fn(|shard| {
         // A shard past the end of the blob is all zeros, so it is always available.
         let bytes = if stripe.coded_length(shard) == 0 { &[][..] } else { sources[shard]? };
@@ -69,9 +86,15 @@ pub fn decode(stripe: Stripe, sources: [Option<&[u8]>; SHARDS], target: usize, l
 ///
 /// Returns `None` if there are too few `sources`, or one has the wrong length.
 #[must_use]
-pub fn rebuild(stripe: Stripe, sources: [Option<(&[u8], &ChunkSums)>; SHARDS], target: usize) -> Option<Vec<u8>> {
+pub fn rebuild(
+    stripe: Stripe,
+    sources: [Option<(&[u8], &ChunkSums)>; SHARDS],
+    target: usize,
+) -> Option<Vec<u8>> {
     let source_bytes = sources.map(|shard| shard.map(|(bytes, _)| bytes));
-    if (0..SHARDS).any(|shard| source_bytes[shard].is_some_and(|bytes| bytes.len() != stripe.length(shard) as usize)) {
+    if (0..SHARDS).any(|shard| {
+        source_bytes[shard].is_some_and(|bytes| bytes.len() != stripe.length(shard) as usize)
+    }) {
         return None;
     }
 
@@ -80,12 +103,17 @@ pub fn rebuild(stripe: Stripe, sources: [Option<(&[u8], &ChunkSums)>; SHARDS], t
 
     if target >= DATA_SHARDS {
         bytes.reserve_exact(stripe.length(target) as usize - length);
-        // Append the block digests. Copy them from the other parity chunk if it is a source; otherwise all data chunks are sources.
+        // Append the block digests. Copy them from the other parity chunk if it is a source;
+        // otherwise all data chunks are sources.
         match source_bytes[DATA_SHARDS..].iter().flatten().next() {
             Some(other_parity) => bytes.extend_from_slice(&other_parity[length..]),
-            None => {
-                bytes.extend(sources.iter().flatten().flat_map(|(_, sums)| &sums.digests).flat_map(|digest| digest.0))
-            }
+            None => bytes.extend(
+                sources
+                    .iter()
+                    .flatten()
+                    .flat_map(|(_, sums)| &sums.digests)
+                    .flat_map(|digest| digest.0),
+            ),
         }
     }
     Some(bytes)

@@ -28,9 +28,11 @@ pub struct Margin {
 
 /// Returns the margin of one chunk, or `None` if the chunk cannot be read.
 ///
-/// `shards` lists the holders of each shard in the stripe, and `chunk` is an index into it. For a chunk without parity, it has only one element.
+/// `shards` lists the holders of each shard in the stripe, and `chunk` is an index into it. For a
+/// chunk without parity, it has only one element.
 ///
-/// A chunk with parity is lost when all of its replicas and all replicas of any two other shards are lost.
+/// A chunk with parity is lost when all of its replicas and all replicas of any two other shards
+/// are lost.
 #[must_use]
 pub fn margin(shards: &[Vec<Holder>], chunk: usize) -> Option<Margin> {
     let others = || (0..shards.len()).filter(move |other| *other != chunk);
@@ -38,12 +40,17 @@ pub fn margin(shards: &[Vec<Holder>], chunk: usize) -> Option<Margin> {
     // The fewest disks or hosts, as identified by `id`, whose failure loses the chunk.
     let failures_to_lose = |id: fn(&Holder) -> u64| {
         let count = |lost_shards: &[usize]| {
-            let ids: BTreeSet<u64> = lost_shards.iter().flat_map(|shard| &shards[*shard]).map(id).collect();
+            let ids: BTreeSet<u64> =
+                lost_shards.iter().flat_map(|shard| &shards[*shard]).map(id).collect();
             ids.len() as u32
         };
-        let pairs = others()
-            .flat_map(|first| others().filter(move |second| *second > first).map(move |second| (first, second)));
-        pairs.map(|(first, second)| count(&[chunk, first, second])).min().unwrap_or_else(|| count(&[chunk]))
+        let pairs = others().flat_map(|first| {
+            others().filter(move |second| *second > first).map(move |second| (first, second))
+        });
+        pairs
+            .map(|(first, second)| count(&[chunk, first, second]))
+            .min()
+            .unwrap_or_else(|| count(&[chunk]))
     };
 
     Some(Margin {
@@ -54,10 +61,12 @@ pub fn margin(shards: &[Vec<Holder>], chunk: usize) -> Option<Margin> {
 
 /// Returns true if a chunk is replicated well enough to do without its parity.
 ///
-/// It needs at least `copies` holders, in as many failure domains as a write needs. `stripe` lists the holders of all shards.
+/// It needs at least `copies` holders, in as many failure domains as a write needs. `stripe` lists
+/// the holders of all shards.
 #[must_use]
 pub fn can_replace_stripe(holders: &[Holder], copies: u8, stripe: &[Holder]) -> bool {
-    let domains = |holders: &[Holder]| holders.iter().map(|holder| holder.domains).collect::<Vec<_>>();
+    let domains =
+        |holders: &[Holder]| holders.iter().map(|holder| holder.domains).collect::<Vec<_>>();
     holders.len() >= copies.into() && keeps_spread(copies, &domains(stripe), &domains(holders))
 }
 
@@ -88,14 +97,16 @@ impl SpreadLimit {
     ///
     /// `staying` are the nodes that stay in the cluster, including dead ones.
     ///
-    /// The limits for zones and racks apply only if the nodes can hold a stripe within them, so that the first disk in a second zone or
-    /// rack does not stop repair. If they cannot, there is a [`SpreadShortage`], and no further group is coded.
+    /// The limits for zones and racks apply only if the nodes can hold a stripe within them, so
+    /// that the first disk in a second zone or rack does not stop repair. If they cannot, there is
+    /// a [`SpreadShortage`], and no further group is coded.
     pub fn of(staying: impl Iterator<Item = Domains> + Clone) -> SpreadLimit {
         let SpreadLimit([zone, rack, host]) = SpreadLimit::for_new_stripes(staying.clone());
         let unlimited = SHARDS as u32;
 
         // Try the full limit first. Then drop the limit per zone, and finally the one per rack.
-        let mut limits = [SpreadLimit([zone, rack, host]), SpreadLimit([unlimited, rack, host])].into_iter();
+        let mut limits =
+            [SpreadLimit([zone, rack, host]), SpreadLimit([unlimited, rack, host])].into_iter();
         limits
             .find(|limit| limit.shards_on(staying.clone()) == SHARDS)
             .unwrap_or(SpreadLimit([unlimited, unlimited, host]))
@@ -107,8 +118,13 @@ impl SpreadLimit {
     fn for_new_stripes(staying: impl Iterator<Item = Domains> + Clone) -> SpreadLimit {
         let first = staying.clone().next();
         SpreadLimit(DomainKind::ALL.map(|kind| {
-            let has_several = || staying.clone().any(|node| first.is_some_and(|first| kind.of(first) != kind.of(node)));
-            let shards_max = if kind == DomainKind::Host || has_several() { PARITY_SHARDS } else { SHARDS };
+            let has_several = || {
+                staying
+                    .clone()
+                    .any(|node| first.is_some_and(|first| kind.of(first) != kind.of(node)))
+            };
+            let shards_max =
+                if kind == DomainKind::Host || has_several() { PARITY_SHARDS } else { SHARDS };
             shards_max as u32
         }))
     }
@@ -143,12 +159,17 @@ impl SpreadLimit {
     /// Returns true if `node` may hold a shard, given the `holders` of the other shards.
     #[must_use]
     pub fn allows(self, node: Domains, holders: &[Domains]) -> bool {
-        node.overlap(holders).0.into_iter().zip(self.0).all(|(shard_count, shards_max)| shard_count < shards_max)
+        node.overlap(holders)
+            .0
+            .into_iter()
+            .zip(self.0)
+            .all(|(shard_count, shards_max)| shard_count < shards_max)
     }
 
     /// Assigns a separate disk to as many shards as the limit allows.
     ///
-    /// `shards` lists each shard's holders in order of preference. Returns the chosen holder for each shard.
+    /// `shards` lists each shard's holders in order of preference. Returns the chosen holder for
+    /// each shard.
     #[must_use]
     pub fn assign(self, shards: &[Vec<Holder>]) -> Vec<Option<Holder>> {
         let mut disks: Vec<&Holder> = shards.iter().flatten().collect();
@@ -170,7 +191,8 @@ impl SpreadLimit {
     /// Returns true if all shards can have a disk of their own within the limit.
     #[must_use]
     pub fn is_met(self, shards: &[Vec<Holder>]) -> bool {
-        shards.iter().all(|holders| !holders.is_empty()) && self.assign(shards).iter().all(Option::is_some)
+        shards.iter().all(|holders| !holders.is_empty())
+            && self.assign(shards).iter().all(Option::is_some)
     }
 }
 
@@ -192,7 +214,8 @@ impl AssignmentSearch<'_> {
     /// Tries each choice for the next shard, and recurses for the remaining shards.
     fn assign_next_shard(&mut self) {
         let shards = self.shards;
-        let used_domains: Vec<Domains> = self.current.iter().flatten().map(|holder| holder.domains).collect();
+        let used_domains: Vec<Domains> =
+            self.current.iter().flatten().map(|holder| holder.domains).collect();
         let remaining_shards = &shards[self.current.len()..];
 
         // Prune this branch if it cannot beat the best assignment.
@@ -209,8 +232,12 @@ impl AssignmentSearch<'_> {
 
         // Try each holder, and then try leaving the shard unassigned.
         for choice in holders.iter().copied().map(Some).chain([None]) {
-            let is_unused = |holder: Holder| self.current.iter().flatten().all(|other| other.node != holder.node);
-            if choice.is_none_or(|holder| is_unused(holder) && self.limit.allows(holder.domains, &used_domains)) {
+            let is_unused = |holder: Holder| {
+                self.current.iter().flatten().all(|other| other.node != holder.node)
+            };
+            if choice.is_none_or(|holder| {
+                is_unused(holder) && self.limit.allows(holder.domains, &used_domains)
+            }) {
                 self.current.push(choice);
                 self.assign_next_shard();
                 self.current.pop();
@@ -227,13 +254,13 @@ impl SpreadShortage {
             return Some(SpreadShortage::Disks(nodes.len()));
         }
 
-        // Add the limits one at a time, from hosts to zones, and report the first that cannot be met.
+        // Add the limits one at a time, from hosts to zones, and report the first that cannot be
+        // met.
         let full_limit = SpreadLimit::for_new_stripes(nodes.iter().copied());
         for kind in DomainKind::ALL.into_iter().rev() {
-            let limit =
-                SpreadLimit(std::array::from_fn(
-                    |index| if index < kind as usize { u32::MAX } else { full_limit.0[index] },
-                ));
+            let limit = SpreadLimit(std::array::from_fn(|index| {
+                if index < kind as usize { u32::MAX } else { full_limit.0[index] }
+            }));
             let shards = limit.shards_on(nodes.iter().copied());
             if shards < SHARDS {
                 return Some(SpreadShortage::Domains { kind, count: kind.count(nodes), shards });
@@ -250,10 +277,12 @@ impl fmt::Display for SpreadShortage {
                 write!(f, "a stripe needs {SHARDS} disks on 3 hosts, and the cluster has {disks}")
             }
             SpreadShortage::Domains { kind, count, shards } => {
-                let domains = crate::unit::count(count as u64, kind.word(), &format!("{}s", kind.word()));
+                let domains =
+                    crate::unit::count(count as u64, kind.word(), &format!("{}s", kind.word()));
                 write!(
                     f,
-                    "a stripe needs {SHARDS} disks, at most {PARITY_SHARDS} in each {}, and {domains} can give only {shards}",
+                    "a stripe needs {SHARDS} disks, at most {PARITY_SHARDS} in each {}, and \
+                     {domains} can give only {shards}",
                     kind.word()
                 )
             }

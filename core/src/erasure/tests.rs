@@ -1,4 +1,5 @@
-//! Checks the erasure code against its formula, and the margin against an exhaustive search of failures.
+//! Checks the erasure code against its formula, and the margin against an exhaustive search of
+//! failures.
 
 use super::*;
 use crate::checksum::ChunkSums;
@@ -29,7 +30,9 @@ fn shards_by_formula(bytes: u64) -> (Stripe, Vec<Vec<u8>>) {
     let stripe = GroupShape::of(bytes, size(128 << 10), GroupIndex(0)).stripe_of(ChunkIndex(0)).0;
 
     // Fill each data shard with a different pattern.
-    let data = |shard: usize| (0..stripe.length(shard)).map(move |at| (at * 31 + (at >> 8) + shard as u32 * 77) as u8);
+    let data = |shard: usize| {
+        (0..stripe.length(shard)).map(move |at| (at * 31 + (at >> 8) + shard as u32 * 77) as u8)
+    };
     let mut shards: Vec<Vec<u8>> = (0..DATA_SHARDS).map(|shard| data(shard).collect()).collect();
 
     // Each parity shard ends with the digests of all data blocks.
@@ -40,7 +43,8 @@ fn shards_by_formula(bytes: u64) -> (Stripe, Vec<Vec<u8>>) {
     for j in 0..PARITY_SHARDS as u8 {
         let mut parity = vec![0; shards[0].len()];
         for i in 0..DATA_SHARDS as u8 {
-            let inverse = (0..=255).find(|candidate| multiply(*candidate, (4 + j) ^ i) == 1).unwrap();
+            let inverse =
+                (0..=255).find(|candidate| multiply(*candidate, (4 + j) ^ i) == 1).unwrap();
             let products: Vec<u8> = (0..=255).map(|byte| multiply(byte, inverse)).collect();
             for (sum, byte) in parity.iter_mut().zip(&shards[usize::from(i)]) {
                 *sum ^= products[usize::from(*byte)];
@@ -58,11 +62,19 @@ fn any_four_shards_give_what_the_formula_says() {
         let (stripe, shards) = shards_by_formula(bytes);
         let sums = Vec::from_iter(shards.iter().map(|bytes| ChunkSums::of(bytes)));
 
-        for (target, other) in stripe.shards().flat_map(|target| stripe.shards().map(move |other| (target, other))) {
-            let is_known = |shard| stripe.shards().any(|index| index == shard) && shard != target && shard != other;
-            let mut sources =
-                std::array::from_fn(|index| is_known(index).then_some((&shards[index][..], &sums[index])));
-            assert!(rebuild(stripe, sources, target).unwrap() == shards[target], "{bytes}: {target} without {other}");
+        for (target, other) in
+            stripe.shards().flat_map(|target| stripe.shards().map(move |other| (target, other)))
+        {
+            let is_known = |shard| {
+                stripe.shards().any(|index| index == shard) && shard != target && shard != other
+            };
+            let mut sources = std::array::from_fn(|index| {
+                is_known(index).then_some((&shards[index][..], &sums[index]))
+            });
+            assert!(
+                rebuild(stripe, sources, target).unwrap() == shards[target],
+                "{bytes}: {target} without {other}"
+            );
 
             // With one source fewer, enough remain only if a single shard was missing.
             sources.iter_mut().find_map(Option::take);
@@ -76,13 +88,15 @@ fn any_four_shards_give_what_the_formula_says() {
 fn parity_is_encoded_as_recorded() {
     let (stripe, shards) = shards_by_formula(300_000);
     let sums = Vec::from_iter(shards.iter().map(|bytes| ChunkSums::of(bytes)));
-    let sources = std::array::from_fn(|index| (index < 3).then_some((&shards[index][..], &sums[index])));
+    let sources =
+        std::array::from_fn(|index| (index < 3).then_some((&shards[index][..], &sums[index])));
     let line = |shard| {
         let bytes = rebuild(stripe, sources, shard).unwrap();
         format!("{} {} {}\n", stripe.chunk(shard), bytes.len(), Digest::of(&bytes))
     };
 
-    let recorded = include_str!("../../../formats/parity.txt").lines().filter(|line| !line.starts_with('#'));
+    let recorded =
+        include_str!("../../../formats/parity.txt").lines().filter(|line| !line.starts_with('#'));
     assert_eq!(line(4) + &line(5), String::from_iter(recorded.map(|line| format!("{line}\n"))));
 }
 
@@ -92,7 +106,8 @@ fn each_chunk_of_a_group_and_of_its_parity_is_one_shard() {
     let chunk_size = size(64 << 10);
     let shape = GroupShape::of((32 + 9) * (64 << 10) - 1, chunk_size, group);
 
-    let chunks = shape.stripes(group).flat_map(|stripe| stripe.shards().map(move |shard| (stripe, shard)));
+    let chunks =
+        shape.stripes(group).flat_map(|stripe| stripe.shards().map(move |shard| (stripe, shard)));
     let mut chunks = Vec::from_iter(chunks.map(|(stripe, shard)| {
         assert_eq!(shape.stripe_of(stripe.chunk(shard)), (stripe, shard));
         stripe.chunk(shard).0
@@ -110,7 +125,10 @@ fn a_blob_is_coded_only_if_that_saves_a_fifth() {
     let mib = 1 << 20;
 
     assert_eq!(coded_bytes(mib, size(256 << 10), 3), Err(Unsuitable::Small));
-    assert_eq!([1, 4].map(|copies| coded_bytes(64 * mib, default, copies)), [Err(Unsuitable::Copies); 2]);
+    assert_eq!(
+        [1, 4].map(|copies| coded_bytes(64 * mib, default, copies)),
+        [Err(Unsuitable::Copies); 2]
+    );
     assert_eq!(coded_bytes(999 * mib, size(17 * mib), 3), Err(Unsuitable::LargeChunks));
     assert_eq!(
         [5, 6].map(|size_mib| coded_bytes(size_mib * mib, default, 3)),
@@ -125,7 +143,9 @@ fn a_blob_is_coded_only_if_that_saves_a_fifth() {
 #[test]
 fn fitting_chunks_take_little_more_than_one_and_a_half() {
     let ratio = |sizes: &[u64], chunk_size: fn(u64) -> ChunkSize| {
-        let on_disk = sizes.iter().map(|bytes| coded_bytes(*bytes, chunk_size(*bytes), 3).unwrap_or(3 * bytes));
+        let on_disk = sizes
+            .iter()
+            .map(|bytes| coded_bytes(*bytes, chunk_size(*bytes), 3).unwrap_or(3 * bytes));
         on_disk.sum::<u64>() as f64 / sizes.iter().sum::<u64>() as f64
     };
     let files = Vec::from_iter((1 << 20..20 << 20).step_by(12_345));
@@ -146,8 +166,13 @@ fn a_shortage_names_what_is_missing() {
     };
 
     assert!(shortage(&[(0, 1), (0, 2), (0, 3), (0, 4), (0, 5)]).ends_with("has 5"));
-    assert!(shortage(&[(0, 1), (0, 1), (0, 1), (0, 2), (0, 2), (0, 3)]).ends_with("3 hosts can give only 5"));
-    assert!(shortage(&[(0, 1), (0, 1), (0, 2), (0, 2), (1, 3), (1, 3)]).ends_with("can give only 4"));
+    assert!(
+        shortage(&[(0, 1), (0, 1), (0, 1), (0, 2), (0, 2), (0, 3)])
+            .ends_with("3 hosts can give only 5")
+    );
+    assert!(
+        shortage(&[(0, 1), (0, 1), (0, 2), (0, 2), (1, 3), (1, 3)]).ends_with("can give only 4")
+    );
     assert_eq!(shortage(&[(0, 1), (0, 1), (0, 2), (0, 2), (0, 3), (0, 3)]), "");
     assert_eq!(shortage(&[(1, 1), (1, 1), (2, 2), (2, 2), (3, 3), (3, 3)]), "");
 }
@@ -157,21 +182,26 @@ const DISKS: u64 = 8;
 /// Generates the holders of each shard of a stripe. A single shard stands for a replicated chunk.
 fn stripes() -> impl Strategy<Value = Vec<Vec<Holder>>> {
     let holder = |disk| Holder { node: NodeId(disk), domains: Domains([0, 0, disk % 3]) };
-    let holders =
-        prop::collection::btree_set(0..DISKS, 0..4).prop_map(move |disks| disks.into_iter().map(holder).collect());
-    prop_oneof![prop::collection::vec(holders.clone(), 1), prop::collection::vec(holders, 3..=SHARDS)]
+    let holders = prop::collection::btree_set(0..DISKS, 0..4)
+        .prop_map(move |disks| disks.into_iter().map(holder).collect());
+    prop_oneof![
+        prop::collection::vec(holders.clone(), 1),
+        prop::collection::vec(holders, 3..=SHARDS)
+    ]
 }
 
 /// Returns the largest number of shards that can each get their own disk, by exhaustive search.
 ///
-/// A host takes at most two shards. `used_disks` already hold earlier shards, which count towards the result.
+/// A host takes at most two shards. `used_disks` already hold earlier shards, which count towards
+/// the result.
 fn most_assigned(shards: &[Vec<Holder>], used_disks: &[Holder]) -> usize {
     let Some((holders, rest)) = shards.split_first() else { return used_disks.len() };
 
     // Either skip the first shard, or assign it to one of its holders.
     let mut best = most_assigned(rest, used_disks);
     for holder in holders {
-        let shards_on_host = used_disks.iter().filter(|disk| disk.domains == holder.domains).count();
+        let shards_on_host =
+            used_disks.iter().filter(|disk| disk.domains == holder.domains).count();
         if !used_disks.contains(holder) && shards_on_host < 2 {
             best = best.max(most_assigned(rest, &[used_disks, &[*holder]].concat()));
         }
@@ -182,7 +212,8 @@ fn most_assigned(shards: &[Vec<Holder>], used_disks: &[Holder]) -> usize {
 proptest! {
     #[test]
     fn the_margin_is_what_any_failure_leaves(shards in stripes()) {
-        // Find how many failures shard 0 always survives. `failed` has one bit for each disk or host.
+        // Find how many failures shard 0 always survives. `failed` has one bit for each disk or
+        // host.
         let survived = |id: fn(&Holder) -> u64| {
             let is_lost = |failed: &u32| {
                 let is_gone = |holders: &&Vec<Holder>| holders.iter().all(|holder| failed >> id(holder) & 1 == 1);

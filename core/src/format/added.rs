@@ -1,11 +1,12 @@
 //! Fields that a later format level added to a reply, a stored result or a record.
 //!
-//! Postcard has no tags, so a reader must know which fields the bytes contain. A value is therefore encoded *at a level*, and
-//! that level is stored or sent with it: in the frame of a reply, and as the version of a record. The Kafka protocol gives its
-//! fields versions in the same way.
+//! Postcard has no tags, so a reader must know which fields the bytes contain. A value is therefore
+//! encoded *at a level*, and that level is stored or sent with it: in the frame of a reply, and as
+//! the version of a record. The Kafka protocol gives its fields versions in the same way.
 //!
-//! Serde passes no context to a field, so [`at_level`] keeps the level in a thread-local variable while it runs. Outside of it,
-//! values have the form of the first level. Requests and commands have no added fields.
+//! Serde passes no context to a field, so [`at_level`] keeps the level in a thread-local variable
+//! while it runs. Outside of it, values have the form of the first level. Requests and commands
+//! have no added fields.
 
 use super::FormatLevel;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -144,11 +145,16 @@ mod tests {
     #[test]
     fn each_level_has_the_fields_up_to_it_also_inside_of_other_values() {
         let page = (vec![Grown(1, Added(2), Added(4)); 2], 9_u8);
-        for (level, used, item) in [(1, 1, &[1][..]), (2, 2, &[1, 2]), (3, 2, &[1, 2]), (4, 4, &[1, 2, 4])] {
+        for (level, used, item) in
+            [(1, 1, &[1][..]), (2, 2, &[1, 2]), (3, 2, &[1, 2]), (4, 4, &[1, 2, 4])]
+        {
             let (bytes, lowest) = encode_at(FormatLevel(level), &page);
             assert_eq!((&bytes, lowest), (&[&[2], item, item, &[9]].concat(), FormatLevel(used)));
             let field = |place: usize| item.get(place).copied().unwrap_or_default();
-            assert_eq!(decode_at(lowest, &bytes), Ok((vec![Grown(1, field(1).into(), field(2).into()); 2], 9_u8)));
+            assert_eq!(
+                decode_at(lowest, &bytes),
+                Ok((vec![Grown(1, field(1).into(), field(2).into()); 2], 9_u8))
+            );
         }
 
         assert_eq!(

@@ -1,6 +1,8 @@
 //! What the cluster does differently from one format level to the next.
 //!
-//! Raft members from two releases apply the same log, so `apply` must never change its behaviour at a released level. Each change gets a variant here, and the code keeps the old behaviour for lower levels. The recorded logs in `formats/` check this.
+//! Raft members from two releases apply the same log, so `apply` must never change its behaviour at
+//! a released level. Each change gets a variant here, and the code keeps the old behaviour for
+//! lower levels. The recorded logs in `formats/` check this.
 
 use super::FormatLevel;
 
@@ -27,7 +29,8 @@ pub enum Behaviour {
     CredentialOrigins,
     /// The cluster records each key when it is first used.
     ///
-    /// After a recovery, clients must wait for the revocation lists, and an administrator must admit unknown keys.
+    /// After a recovery, clients must wait for the revocation lists, and an administrator must
+    /// admit unknown keys.
     KeyAdmission,
     /// The revocation list covers access keys, withdrawn rights and lost metadata node keys.
     AllCredentialsRevoked,
@@ -41,7 +44,8 @@ pub enum Behaviour {
     RestoresVersions,
     /// Quotas count file data, and limit the unused bytes in blobs separately.
     ///
-    /// The parts of an upload get credit for the object that they replace. The trash counts stored bytes.
+    /// The parts of an upload get credit for the object that they replace. The trash counts stored
+    /// bytes.
     ChargesData,
     /// Users have settings, and need permission to enable object lock.
     ///
@@ -58,11 +62,15 @@ impl Behaviour {
         match self {
             Behaviour::EventsInApply => FormatLevel::SECOND,
             Behaviour::IndexesReferences | Behaviour::FollowsReferences => FormatLevel::SECOND,
-            Behaviour::ReservedNames | Behaviour::UserSettings | Behaviour::ResumesSessions => FormatLevel::SECOND,
-            Behaviour::CommonFacts | Behaviour::RestoresVersions | Behaviour::ChargesData => FormatLevel::SECOND,
-            Behaviour::CredentialOrigins | Behaviour::KeyAdmission | Behaviour::AllCredentialsRevoked => {
+            Behaviour::ReservedNames | Behaviour::UserSettings | Behaviour::ResumesSessions => {
                 FormatLevel::SECOND
             }
+            Behaviour::CommonFacts | Behaviour::RestoresVersions | Behaviour::ChargesData => {
+                FormatLevel::SECOND
+            }
+            Behaviour::CredentialOrigins
+            | Behaviour::KeyAdmission
+            | Behaviour::AllCredentialsRevoked => FormatLevel::SECOND,
         }
     }
 }

@@ -30,9 +30,12 @@ impl Refusal {
             Refusal::Unknown { is_retryable: true, .. } => Passing,
             Refusal::Unknown { is_retryable: false, .. } => Request,
             Refusal::NotLeader { .. } | Refusal::Unavailable => Cluster(&[Kind::NoLeader]),
-            Refusal::Overloaded | Refusal::DeadlineExceeded => {
-                Cluster(&[Kind::NodeOverloaded, Kind::NoLeader, Kind::StorageDisksHang, Kind::MetadataDiskHangs])
-            }
+            Refusal::Overloaded | Refusal::DeadlineExceeded => Cluster(&[
+                Kind::NodeOverloaded,
+                Kind::NoLeader,
+                Kind::StorageDisksHang,
+                Kind::MetadataDiskHangs,
+            ]),
             Refusal::Internal => Cluster(&[Kind::ActorRestarts]),
             Refusal::TooFewNodes { .. }
             | Refusal::TooFewDomains(_)
@@ -41,17 +44,23 @@ impl Refusal {
                 Cluster(&[Kind::UploadsRefused, Kind::StorageNodesDegraded, Kind::StorageDisksFull])
             }
             Refusal::MetadataFull => Cluster(&[Kind::UploadsRefused, Kind::MetadataDisksFull]),
-            Refusal::TooFewCopies { .. } | Refusal::CopiesNotSpread { .. } | Refusal::StoreFailed => {
+            Refusal::TooFewCopies { .. }
+            | Refusal::CopiesNotSpread { .. }
+            | Refusal::StoreFailed => {
                 Cluster(&[Kind::StorageNodesDegraded, Kind::StorageDisksHang])
             }
             Refusal::StoreFull => Cluster(&[Kind::StorageDisksFull]),
             Refusal::OtherStore => Cluster(&[Kind::StorageNodesDegraded]),
-            Refusal::ChunkMissing | Refusal::ChunkDamaged | Refusal::ChunkUnreadable => {
-                Cluster(&[Kind::ChunksUnavailable, Kind::ChunksUnderReplicated, Kind::StorageDiskErrors])
-            }
-            Refusal::CopiesPending { .. } => {
-                Cluster(&[Kind::ChunksWithLastCopy, Kind::ChunksUnderReplicated, Kind::ChunksOnOneHost])
-            }
+            Refusal::ChunkMissing | Refusal::ChunkDamaged | Refusal::ChunkUnreadable => Cluster(&[
+                Kind::ChunksUnavailable,
+                Kind::ChunksUnderReplicated,
+                Kind::StorageDiskErrors,
+            ]),
+            Refusal::CopiesPending { .. } => Cluster(&[
+                Kind::ChunksWithLastCopy,
+                Kind::ChunksUnderReplicated,
+                Kind::ChunksOnOneHost,
+            ]),
             Refusal::MajorityNeeded { .. } => Cluster(&[Kind::MetadataNodesDegraded]),
             Refusal::RecoveryNeeded => Cluster(&[Kind::MetadataOutdated]),
             Refusal::OldHistory | Refusal::Outdated => Cluster(&[Kind::HistoryRefused]),
@@ -59,9 +68,13 @@ impl Refusal {
             Refusal::RevocationsAwaited { .. } => Cluster(&[Kind::RevocationsAwaited]),
             Refusal::KeyNotAdmitted { .. } => Cluster(&[Kind::KeysWaiting]),
             Refusal::TooManyLocks => Cluster(&[Kind::SessionsNearlyFull]),
-            Refusal::QuotaExceeded(_) => Cluster(&[Kind::QuotasNearlyFull, Kind::WastefulFiles, Kind::UploadsRefused]),
+            Refusal::QuotaExceeded(_) => {
+                Cluster(&[Kind::QuotasNearlyFull, Kind::WastefulFiles, Kind::UploadsRefused])
+            }
             Refusal::LevelTooLow { .. } => Cluster(&[Kind::UpgradeNotFinalized]),
-            Refusal::LevelUnsupported { .. } => Cluster(&[Kind::StorageNodesDegraded, Kind::MetadataNodesDegraded]),
+            Refusal::LevelUnsupported { .. } => {
+                Cluster(&[Kind::StorageNodesDegraded, Kind::MetadataNodesDegraded])
+            }
             Refusal::Stopping
             | Refusal::WriteInProgress
             | Refusal::Late { .. }
@@ -208,9 +221,12 @@ impl WaitReason {
             | WaitReason::Maintenance
             | WaitReason::HostAway
             | WaitReason::HostAwaited
-            | WaitReason::HostsTooFull => {
-                &[Kind::ChunksWithLastCopy, Kind::ChunksUnderReplicated, Kind::ChunksOnOneHost, Kind::DrainStuck]
-            }
+            | WaitReason::HostsTooFull => &[
+                Kind::ChunksWithLastCopy,
+                Kind::ChunksUnderReplicated,
+                Kind::ChunksOnOneHost,
+                Kind::DrainStuck,
+            ],
             WaitReason::Listening
             | WaitReason::UploadUnderWay
             | WaitReason::LeftToPrimary

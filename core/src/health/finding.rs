@@ -9,7 +9,8 @@ use crate::settings::{ClusterSettings, write_quorum};
 use crate::time::WallTime;
 use crate::unit::ByteCount;
 use crate::wire::metadata::{
-    AdmissionWaits, ClusterSummary, IssuerInfo, MetadataNodeInfo, NodeMode, StorageLoad, UnhealthyNode,
+    AdmissionWaits, ClusterSummary, IssuerInfo, MetadataNodeInfo, NodeMode, StorageLoad,
+    UnhealthyNode,
 };
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -36,7 +37,10 @@ pub fn is_backup_recent(age_ms: u64, settings: &ClusterSettings) -> bool {
 }
 
 /// Returns a problem that lists the first few `nodes`, or `None` if there are none.
-fn problem_with_nodes(nodes: impl Iterator<Item = NodeId>, problem: fn(Vec<NodeId>) -> Problem) -> Option<Problem> {
+fn problem_with_nodes(
+    nodes: impl Iterator<Item = NodeId>,
+    problem: fn(Vec<NodeId>) -> Problem,
+) -> Option<Problem> {
     let nodes: Vec<NodeId> = nodes.take(TROUBLED_NODES_MAX).collect();
     if nodes.is_empty() { None } else { Some(problem(nodes)) }
 }
@@ -61,7 +65,10 @@ pub struct LiveDisk {
 #[must_use]
 pub fn disk_problems(disks: &[LiveDisk]) -> Vec<Problem> {
     let check = |is_affected: fn(&LiveDisk) -> bool, problem| {
-        problem_with_nodes(disks.iter().filter(|disk| is_affected(disk)).map(|disk| disk.node), problem)
+        problem_with_nodes(
+            disks.iter().filter(|disk| is_affected(disk)).map(|disk| disk.node),
+            problem,
+        )
     };
 
     let problems = [
@@ -75,7 +82,8 @@ pub fn disk_problems(disks: &[LiveDisk]) -> Vec<Problem> {
 
 /// Returns the problems of the metadata nodes as a group.
 ///
-/// `full_members` have nearly full disks. `applied_index` is the last log entry that the leader applied. `storage` lists each storage node's address and host.
+/// `full_members` have nearly full disks. `applied_index` is the last log entry that the leader
+/// applied. `storage` lists each storage node's address and host.
 #[must_use]
 pub fn member_problems(
     members: &[MetadataNodeInfo],
@@ -104,20 +112,26 @@ pub fn member_problems(
 
 /// Returns a host whose failure would cost the metadata nodes their majority.
 ///
-/// Returns `None` if there are too few hosts to avoid that, or if a metadata node is degraded, which is reported separately.
+/// Returns `None` if there are too few hosts to avoid that, or if a metadata node is degraded,
+/// which is reported separately.
 fn indispensable_host(members: &[MetadataNodeInfo], storage: &[(IpAddr, &str)]) -> Option<String> {
-    let member_hosts: Vec<(NodeId, String)> =
-        members.iter().map(|member| (member.address.node, member_host(member.address, storage))).collect();
+    let member_hosts: Vec<(NodeId, String)> = members
+        .iter()
+        .map(|member| (member.address.node, member_host(member.address, storage)))
+        .collect();
     let keeps_majority_without = |failed_host: &String| {
-        let is_offline =
-            |node: NodeId| member_hosts.iter().any(|(member, host)| *member == node && host == failed_host);
+        let is_offline = |node: NodeId| {
+            member_hosts.iter().any(|(member, host)| *member == node && host == failed_host)
+        };
         Majority::without(members, is_offline).holds()
     };
-    let critical_host = member_hosts.iter().map(|(_, host)| host).find(|host| !keeps_majority_without(host))?;
+    let critical_host =
+        member_hosts.iter().map(|(_, host)| host).find(|host| !keeps_majority_without(host))?;
 
     let storage_addresses: BTreeSet<IpAddr> = storage.iter().map(|(address, _)| *address).collect();
     let storage_hosts = storage_addresses.into_iter().map(|address| host_at(address, storage));
-    let all_hosts: BTreeSet<String> = member_hosts.iter().map(|(_, host)| host.clone()).chain(storage_hosts).collect();
+    let all_hosts: BTreeSet<String> =
+        member_hosts.iter().map(|(_, host)| host.clone()).chain(storage_hosts).collect();
     let has_enough_hosts = all_hosts.len() as u64 >= MACHINES_MIN;
     if !has_enough_hosts || members.iter().any(MetadataNodeInfo::is_degraded) {
         return None;
@@ -159,7 +173,11 @@ pub fn admission_problems(waits: AdmissionWaits) -> Vec<Problem> {
 /// Returns the problems that make acknowledged writes less durable.
 ///
 /// `quorum` is the default write quorum, and `hosts` is the number of hosts with storage nodes.
-pub fn write_problems(settings: &ClusterSettings, quorum: WriteQuorum, hosts: usize) -> Vec<Problem> {
+pub fn write_problems(
+    settings: &ClusterSettings,
+    quorum: WriteQuorum,
+    hosts: usize,
+) -> Vec<Problem> {
     let is_lowered = settings.write_domains_max < write_quorum(REPLICATION_MAX).into();
     let has_few_hosts = (1..quorum.copies.into()).contains(&hosts);
 
@@ -187,7 +205,8 @@ pub fn certificate_problems(
     nodes: impl IntoIterator<Item = (NodeName, WallTime)>,
     now: WallTime,
 ) -> Vec<Problem> {
-    let is_soon = |expires: WallTime| Duration::from_millis(expires.0.saturating_sub(now.0)) < EXPIRY_WARNING;
+    let is_soon =
+        |expires: WallTime| Duration::from_millis(expires.0.saturating_sub(now.0)) < EXPIRY_WARNING;
     let first_to_expire = nodes.into_iter().min_by_key(|(node, expires)| (*expires, *node));
 
     let mut problems = Vec::new();
@@ -206,10 +225,13 @@ impl ClusterSummary {
     /// Adds the problems that follow from the summary's other fields, and sorts worst first.
     #[must_use]
     pub fn diagnosed(mut self) -> ClusterSummary {
-        let fault_problem = |node: &MetadataNodeInfo| Some(Problem::MetadataNodeFaulty(node.address.node, node.fault?));
+        let fault_problem = |node: &MetadataNodeInfo| {
+            Some(Problem::MetadataNodeFaulty(node.address.node, node.fault?))
+        };
         self.problems.extend(self.metadata_troubled.iter().filter_map(fault_problem));
 
-        // Skip these checks if the metadata is outdated: it refuses all storage nodes, so they only seem dead.
+        // Skip these checks if the metadata is outdated: it refuses all storage nodes, so they only
+        // seem dead.
         if !self.has(ProblemKind::MetadataOutdated) {
             self.problems.extend(self.copy_problems());
             self.problems.extend(self.node_problems());
@@ -234,7 +256,8 @@ impl ClusterSummary {
                 .any(|problem| matches!(problem, Problem::StorageDisksFull(full) if full.contains(&node)))
         };
 
-        let degraded = self.storage_troubled.iter().filter(|node| node.is_degraded() && !*node.is_explained);
+        let degraded =
+            self.storage_troubled.iter().filter(|node| node.is_degraded() && !*node.is_explained);
         degraded.filter(move |node| node.unreachable.is_some() || !is_full(node.address.node))
     }
 
@@ -248,7 +271,9 @@ impl ClusterSummary {
                 .any(|problem| matches!(problem, Problem::HostDown(outage) if outage.members.contains(&node)))
         };
 
-        self.metadata_troubled.iter().filter(move |node| node.is_degraded() && !is_explained(node.address.node))
+        self.metadata_troubled
+            .iter()
+            .filter(move |node| node.is_degraded() && !is_explained(node.address.node))
     }
 
     /// Returns the problems of chunk replication and repair.
@@ -258,14 +283,20 @@ impl ClusterSummary {
         let under_replicated_chunks =
             repair.chunks_below.saturating_sub(repair.chunks_unavailable + last_replica_chunks);
 
-        // If no chunk lacks replicas or is confined to one host, any waiting work must belong to a drain.
+        // If no chunk lacks replicas or is confined to one host, any waiting work must belong to a
+        // drain.
         let only_drains_wait = repair.chunks_below == 0 && !self.has(ProblemKind::ChunksOnOneHost);
-        let stuck_reason = repair.held_back.keys().find(|reason| reason.problems().contains(&ProblemKind::DrainStuck));
+        let stuck_reason = repair
+            .held_back
+            .keys()
+            .find(|reason| reason.problems().contains(&ProblemKind::DrainStuck));
         let is_draining = self.storage_troubled.iter().any(|node| node.mode == NodeMode::Draining);
-        let stuck_drain = if only_drains_wait && is_draining { stuck_reason.copied() } else { None };
+        let stuck_drain =
+            if only_drains_wait && is_draining { stuck_reason.copied() } else { None };
 
         let problems = [
-            (repair.swept.is_none() && !self.has(ProblemKind::CopiesUnchecked)).then_some(Problem::CopiesUnchecked),
+            (repair.swept.is_none() && !self.has(ProblemKind::CopiesUnchecked))
+                .then_some(Problem::CopiesUnchecked),
             problem_with_count(repair.chunks_unavailable, Problem::ChunksUnavailable),
             problem_with_count(last_replica_chunks, Problem::ChunksWithLastCopy),
             problem_with_count(under_replicated_chunks, Problem::ChunksUnderReplicated),
@@ -276,16 +307,29 @@ impl ClusterSummary {
     }
 
     fn node_problems(&self) -> Vec<Problem> {
-        let diverged_members = self.metadata_troubled.iter().filter(|node| node.differs).count() as u64;
+        let diverged_members =
+            self.metadata_troubled.iter().filter(|node| node.differs).count() as u64;
         let storage_nodes = |is_affected: fn(&UnhealthyNode) -> bool| {
-            self.storage_troubled.iter().filter(move |node| is_affected(node)).map(|node| node.address.node)
+            self.storage_troubled
+                .iter()
+                .filter(move |node| is_affected(node))
+                .map(|node| node.address.node)
         };
 
         let problems = [
-            problem_with_count(self.degraded_members().count() as u64, Problem::MetadataNodesDegraded),
+            problem_with_count(
+                self.degraded_members().count() as u64,
+                Problem::MetadataNodesDegraded,
+            ),
             problem_with_count(diverged_members, Problem::MetadataNodesDiverged),
-            problem_with_count(self.degraded_storage().count() as u64, Problem::StorageNodesDegraded),
-            problem_with_nodes(storage_nodes(|node| node.mode == NodeMode::Draining), Problem::StorageNodesDraining),
+            problem_with_count(
+                self.degraded_storage().count() as u64,
+                Problem::StorageNodesDegraded,
+            ),
+            problem_with_nodes(
+                storage_nodes(|node| node.mode == NodeMode::Draining),
+                Problem::StorageNodesDraining,
+            ),
             problem_with_nodes(storage_nodes(|node| node.slow), Problem::StorageNodesSlow),
         ];
         problems.into_iter().flatten().collect()
@@ -299,13 +343,15 @@ impl ClusterSummary {
 
         let free_bytes = u128::from(self.usable.free_bytes);
         let total_bytes = u128::from(self.usable.total_bytes);
-        let is_low =
-            free_bytes * 100 < total_bytes * u128::from(SPACE_LOW_PERCENT) && !self.has(ProblemKind::StorageDisksFull);
+        let is_low = free_bytes * 100 < total_bytes * u128::from(SPACE_LOW_PERCENT)
+            && !self.has(ProblemKind::StorageDisksFull);
 
         let problems = [
             lacks_backup.then_some(Problem::NoRecentBackup),
             is_low.then_some(Problem::SpaceLow),
-            problem_with_count(self.unknown_bytes, |bytes| Problem::UnknownChunks(ByteCount(bytes))),
+            problem_with_count(self.unknown_bytes, |bytes| {
+                Problem::UnknownChunks(ByteCount(bytes))
+            }),
         ];
         problems.into_iter().flatten().collect()
     }

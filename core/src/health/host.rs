@@ -61,7 +61,8 @@ impl ObservedHosts<'_> {
         let mut findings = Vec::new();
         let mut offline_machines = BTreeSet::new();
         for disks in hosts.values() {
-            let in_service = || disks.iter().filter(|disk| !matches!(disk.mode, NodeMode::Maintenance { .. }));
+            let in_service =
+                || disks.iter().filter(|disk| !matches!(disk.mode, NodeMode::Maintenance { .. }));
             let outage = self.outage(disks);
             if outage.is_some() || in_service().next().is_none() {
                 offline_machines.extend(self.machine_of(disks[0]));
@@ -71,14 +72,21 @@ impl ObservedHosts<'_> {
             if let Some(outage) = outage
                 && disks.iter().any(|disk| disk.mode == NodeMode::Active)
             {
-                findings.push((Problem::HostDown(outage), disks.iter().map(|disk| disk.address.node).collect()));
+                findings.push((
+                    Problem::HostDown(outage),
+                    disks.iter().map(|disk| disk.address.node).collect(),
+                ));
                 continue;
             }
 
             let failed_disks = in_service().filter(|disk| disk.disk_fault().is_some());
-            findings.extend(failed_disks.map(|disk| (Problem::DiskFailed(disk.address.node), vec![disk.address.node])));
+            findings.extend(
+                failed_disks
+                    .map(|disk| (Problem::DiskFailed(disk.address.node), vec![disk.address.node])),
+            );
         }
-        let (mut problems, explained): (Vec<_>, Vec<Vec<_>>) = findings.into_iter().take(TROUBLED_NODES_MAX).unzip();
+        let (mut problems, explained): (Vec<_>, Vec<Vec<_>>) =
+            findings.into_iter().take(TROUBLED_NODES_MAX).unzip();
 
         // Skip the gateways on machines that are down or in maintenance.
         let missing_gateways: Vec<_> = self
@@ -109,13 +117,18 @@ impl ObservedHosts<'_> {
             // Without a service, a single silent disk does not show that the whole host is down.
             None => disks.len() > 1,
         };
-        if !is_silent || disks.iter().any(|disk| matches!(disk.health, Health::Alive | Health::Unknown)) {
+        if !is_silent
+            || disks.iter().any(|disk| matches!(disk.health, Health::Alive | Health::Unknown))
+        {
             return None;
         }
 
         // The host is also up if one of its metadata nodes responds.
-        let hosts: Vec<_> =
-            self.storage.iter().map(|node| (node.address.address.ip(), node.location.host.as_str())).collect();
+        let hosts: Vec<_> = self
+            .storage
+            .iter()
+            .map(|node| (node.address.address.ip(), node.location.host.as_str()))
+            .collect();
         let is_on_host = |member: &&MetadataNodeInfo| match &*member.host {
             Some(member_machine) => Some(member_machine) == machine,
             None => member_host(member.address, &hosts) == *host,

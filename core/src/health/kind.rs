@@ -1,4 +1,5 @@
-//! The list of all kinds of problems: their names, what they mean for the cluster, and who finds them.
+//! The list of all kinds of problems: their names, what they mean for the cluster, and who finds
+//! them.
 
 /// One row of the table of problem kinds.
 struct KindRow {

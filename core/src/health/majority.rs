@@ -19,7 +19,9 @@ pub struct Majority {
 impl Majority {
     /// Counts the `members` that are neither degraded nor offline.
     pub fn without(members: &[MetadataNodeInfo], is_offline: impl Fn(NodeId) -> bool) -> Majority {
-        let voters = members.iter().filter(|member| !member.is_degraded() && !is_offline(member.address.node));
+        let voters = members
+            .iter()
+            .filter(|member| !member.is_degraded() && !is_offline(member.address.node));
         Majority { left: voters.count(), needed: members.len() / 2 + 1 }
     }
 
@@ -32,7 +34,9 @@ impl Majority {
 
 /// Returns the host name of a metadata node.
 ///
-/// Metadata nodes register no location, so this uses the host of the storage nodes with the same IP address. `storage` lists each storage node's address and host. If none match, or they disagree as in a local cluster, the address itself is the name.
+/// Metadata nodes register no location, so this uses the host of the storage nodes with the same IP
+/// address. `storage` lists each storage node's address and host. If none match, or they disagree
+/// as in a local cluster, the address itself is the name.
 #[must_use]
 pub fn member_host(member: NodeAddress, storage: &[(IpAddr, &str)]) -> String {
     host_at(member.address.ip(), storage)

@@ -1,4 +1,5 @@
-//! Finds what is wrong with a mirror, from its role and the last report of the process that runs it.
+//! Finds what is wrong with a mirror, from its role and the last report of the process that runs
+//! it.
 
 use crate::limit::MIRROR_TEXT_BYTES_MAX;
 use crate::wire::metadata::{MirrorActivity, MirrorStatus, TargetRole};
@@ -62,7 +63,8 @@ impl MirrorStatus {
     /// Hides the directory's name and the error text, which may contain a file name.
     pub(super) fn hide_names(&mut self) {
         self.directory = None;
-        if let Some(failure) = self.activity.as_mut().and_then(|activity| activity.failure.as_mut()) {
+        if let Some(failure) = self.activity.as_mut().and_then(|activity| activity.failure.as_mut())
+        {
             failure.message = "an administrator can see why".to_owned();
             failure.advice = "ask an administrator".to_owned();
         }
@@ -72,13 +74,18 @@ impl MirrorStatus {
 impl MirrorActivity {
     /// Shortens the texts and strips control characters, so that they are safe to print.
     pub fn clean(&mut self) {
-        let failure_texts = self.failure.iter_mut().flat_map(|failure| [&mut failure.message, &mut failure.advice]);
+        let failure_texts =
+            self.failure.iter_mut().flat_map(|failure| [&mut failure.message, &mut failure.advice]);
         for text in failure_texts.chain([&mut self.host]) {
             text.retain(|character| !character.is_control());
             if text.len() > MIRROR_TEXT_BYTES_MAX {
-                // Cut out the middle and keep the end, because the cause of an error follows the file name.
+                // Cut out the middle and keep the end, because the cause of an error follows the
+                // file name.
                 let half = MIRROR_TEXT_BYTES_MAX / 2 - 2;
-                text.replace_range(text.floor_char_boundary(half)..text.ceil_char_boundary(text.len() - half), "…");
+                text.replace_range(
+                    text.floor_char_boundary(half)..text.ceil_char_boundary(text.len() - half),
+                    "…",
+                );
             }
         }
     }

@@ -23,14 +23,19 @@ fn variants<T: Serialize + DeserializeOwned>() -> Vec<T> {
 
 /// Returns a sample of every problem, including each fault of a metadata node or a mirror.
 fn all_problems() -> Vec<Problem> {
-    let faults = variants::<MemberFault>().into_iter().map(|fault| Problem::MetadataNodeFaulty(NodeId(1), fault));
-    let mirrors = variants::<MirrorFault>().into_iter().map(|fault| Problem::MirrorFaulty(InodeId::ROOT, fault));
+    let faults = variants::<MemberFault>()
+        .into_iter()
+        .map(|fault| Problem::MetadataNodeFaulty(NodeId(1), fault));
+    let mirrors = variants::<MirrorFault>()
+        .into_iter()
+        .map(|fault| Problem::MirrorFaulty(InodeId::ROOT, fault));
     variants::<Problem>().into_iter().chain(faults).chain(mirrors).collect()
 }
 
 /// Reads a file in `docs/`.
 fn document(name: &str) -> String {
-    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(name)).unwrap()
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(name))
+        .unwrap()
 }
 
 /// Returns the summary of a healthy cluster that is one day old.
@@ -63,7 +68,10 @@ fn each_kind_has_its_own_name_and_can_be_found() {
     let reported: BTreeSet<ProblemKind> = all_problems().iter().map(Problem::kind).collect();
     for kind in ProblemKind::ALL {
         assert_eq!(reported.contains(kind), kind.finder() != Finder::Alarm, "{kind:?}");
-        assert!(reported.contains(kind) || kind.impact() == Impact::Notice, "status would hide {kind:?}");
+        assert!(
+            reported.contains(kind) || kind.impact() == Impact::Notice,
+            "status would hide {kind:?}"
+        );
     }
 }
 
@@ -84,14 +92,21 @@ fn every_refusal_that_can_last_belongs_to_a_problem() {
     for refusal in variants::<Refusal>().into_iter().chain(buckets).chain(joins) {
         match refusal.cause() {
             RefusalCause::Request => {
-                assert!(!refusal.is_retryable(), "{refusal:?} is retried, so the request is not wrong")
+                assert!(
+                    !refusal.is_retryable(),
+                    "{refusal:?} is retried, so the request is not wrong"
+                )
             }
             RefusalCause::Passing => {}
-            RefusalCause::Cluster(kinds) => assert!(!kinds.is_empty(), "{refusal:?} names no problem"),
+            RefusalCause::Cluster(kinds) => {
+                assert!(!kinds.is_empty(), "{refusal:?} names no problem")
+            }
         }
     }
 
-    for refusal in [Refusal::MetadataFull, Refusal::DisksFull { full: 3, nodes: 3 }, Refusal::RecoveryNeeded] {
+    for refusal in
+        [Refusal::MetadataFull, Refusal::DisksFull { full: 3, nodes: 3 }, Refusal::RecoveryNeeded]
+    {
         let RefusalCause::Cluster(kinds) = refusal.cause() else { panic!("{refusal:?}") };
         assert_eq!(kinds[0].impact(), Impact::Unavailable, "{refusal:?} stops all uploads");
     }
@@ -110,11 +125,15 @@ fn every_wait_that_can_last_belongs_to_a_problem() {
             summary.repair.held_back.insert(reason, 1);
             summary.repair.chunks_unavailable = is_lost.into();
             summary.repair.chunks_below = (is_lost || !is_drain).into();
-            let node = crate::wire::metadata::UnhealthyNode { mode: NodeMode::Draining, ..draining.clone() };
+            let node = crate::wire::metadata::UnhealthyNode {
+                mode: NodeMode::Draining,
+                ..draining.clone()
+            };
             summary.storage_troubled.extend(is_drain.then_some(node));
 
             let summary = summary.diagnosed();
-            let is_shown = !summary.is_healthy() && reason.problems().iter().any(|kind| summary.has(*kind));
+            let is_shown =
+                !summary.is_healthy() && reason.problems().iter().any(|kind| summary.has(*kind));
             assert_eq!(is_shown, reason.is_stuck(), "{reason:?}: {:?}", summary.problems);
         }
     }
@@ -130,13 +149,19 @@ fn every_alarm_belongs_to_a_problem_and_every_problem_raises_an_alarm() {
     let mut covered_kinds = BTreeSet::new();
     for rule in rules.split("- alert: ").skip(1) {
         let field = |name| rule.lines().find_map(|line| line.trim().strip_prefix(name));
-        let problem_names = field("problems: ").unwrap_or_else(|| panic!("this alarm names no problem: {rule}"));
+        let problem_names =
+            field("problems: ").unwrap_or_else(|| panic!("this alarm names no problem: {rule}"));
 
-        // A generic alarm covers the leader's problems of some severities, except for the kinds that it excludes.
+        // A generic alarm covers the leader's problems of some severities, except for the kinds
+        // that it excludes.
         if problem_names.contains("$labels.kind") {
-            let levels = field("expr: ").and_then(|query| query.split('"').nth(1)).expect("the levels of the problems");
-            let exceptions =
-                rule.split_once("kind!~\"").and_then(|(_, rest)| rest.split('"').next()).unwrap_or_default();
+            let levels = field("expr: ")
+                .and_then(|query| query.split('"').nth(1))
+                .expect("the levels of the problems");
+            let exceptions = rule
+                .split_once("kind!~\"")
+                .and_then(|(_, rest)| rest.split('"').next())
+                .unwrap_or_default();
             let is_matched = |kind: &&ProblemKind| {
                 kind.finder() == Finder::Leader
                     && !exceptions.split('|').any(|name| name == kind.name())
@@ -148,7 +173,8 @@ fn every_alarm_belongs_to_a_problem_and_every_problem_raises_an_alarm() {
 
         for name in problem_names.split(' ') {
             let kind = ProblemKind::ALL.iter().find(|kind| kind.name() == name);
-            covered_kinds.insert(kind.unwrap_or_else(|| panic!("there is no problem {name}: {rule}")));
+            covered_kinds
+                .insert(kind.unwrap_or_else(|| panic!("there is no problem {name}: {rule}")));
         }
     }
 
@@ -160,9 +186,11 @@ fn every_alarm_belongs_to_a_problem_and_every_problem_raises_an_alarm() {
 
 #[test]
 fn a_client_of_the_first_release_can_decode_all_problems_and_gets_the_same_verdict() {
-    let catalog_path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats/releases/0.1.0/core.txt");
+    let catalog_path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats/releases/0.1.0/core.txt");
     let catalog = std::fs::read_to_string(catalog_path).unwrap();
-    let released_variants = catalog.lines().filter(|line| line.starts_with("type Problem::")).count();
+    let released_variants =
+        catalog.lines().filter(|line| line.starts_with("type Problem::")).count();
 
     for problem in all_problems() {
         let summary = ClusterSummary { problems: vec![problem.clone()], ..sound() };
@@ -171,14 +199,21 @@ fn a_client_of_the_first_release_can_decode_all_problems_and_gets_the_same_verdi
         // The first encoded byte is the index of the variant.
         let old_summary = summary.clone().limited_to(FormatLevel::FIRST);
         assert!(
-            old_summary.problems.iter().all(|sent| usize::from(crate::encoding::encode(sent)[0]) < released_variants),
+            old_summary
+                .problems
+                .iter()
+                .all(|sent| usize::from(crate::encoding::encode(sent)[0]) < released_variants),
             "{problem:?}"
         );
 
         let is_found_by_client = problem.kind().finder() == Finder::Client
             || matches!(problem, Problem::CertificateExpires(..) | Problem::AuthorityExpires(_));
-        let is_critical = |summary: &ClusterSummary| summary.severity().map(|worst| worst == Severity::Critical);
-        assert!(is_found_by_client || is_critical(&old_summary) == is_critical(&summary), "{problem:?}");
+        let is_critical =
+            |summary: &ClusterSummary| summary.severity().map(|worst| worst == Severity::Critical);
+        assert!(
+            is_found_by_client || is_critical(&old_summary) == is_critical(&summary),
+            "{problem:?}"
+        );
     }
 }
 
@@ -252,7 +287,11 @@ fn a_majority_on_one_host_is_a_problem_if_there_are_enough_hosts() {
     assert_eq!(problems(&[1, 1, 2], &three), on_oak);
     assert_eq!(problems(&[1, 1, 2, 3], &three), on_oak, "two of four are no majority");
     assert_eq!(problems(&[1, 1, 2, 2, 3], &three), []);
-    assert_eq!(problems(&[1, 4, 2], &[&three[..], &[(4, "oak")]].concat()), on_oak, "a host has two addresses");
+    assert_eq!(
+        problems(&[1, 4, 2], &[&three[..], &[(4, "oak")]].concat()),
+        on_oak,
+        "a host has two addresses"
+    );
     assert_eq!(problems(&[1, 1, 2], &three[..2]), [], "one of two hosts always has the majority");
     assert_eq!(problems(&[1, 1, 1], &[(1, "a"), (1, "b"), (1, "c")]), [], "a local cluster");
     assert_eq!(problems(&[1], &three), [Problem::FewMetadataNodes(1)]);
@@ -264,7 +303,10 @@ fn a_maintenance_must_leave_a_majority_that_works_and_has_space() {
     let mut storage = storage(&[(1, "oak"), (2, "elm"), (2, "elm"), (3, "ash")]);
     let elm = members_on_hosts(&members, &storage, Some("elm"), |_| false);
     assert_eq!(elm, BTreeSet::from([NodeId(2)]));
-    assert_eq!(members_on_hosts(&members, &storage, None, |node| node.address.node == NodeId(2)), BTreeSet::new());
+    assert_eq!(
+        members_on_hosts(&members, &storage, None, |node| node.address.node == NodeId(2)),
+        BTreeSet::new()
+    );
 
     let one_left = Majority { left: 1, needed: 2 };
     assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[]), None);
@@ -284,6 +326,14 @@ fn a_maintenance_must_leave_a_majority_that_works_and_has_space() {
 
     storage[3].mode = NodeMode::Active;
     members[2].votes = false;
-    assert_eq!(find_member_risk(&elm, &[], &members, &storage, &[]), majority_risk, "ash is catching up");
-    assert_eq!(find_member_risk(&BTreeSet::from([NodeId(3)]), &[], &members, &storage, &[]), None, "ash is not missed");
+    assert_eq!(
+        find_member_risk(&elm, &[], &members, &storage, &[]),
+        majority_risk,
+        "ash is catching up"
+    );
+    assert_eq!(
+        find_member_risk(&BTreeSet::from([NodeId(3)]), &[], &members, &storage, &[]),
+        None,
+        "ash is not missed"
+    );
 }

@@ -1,6 +1,9 @@
 //! Decides which silent disks are expected back, because their host is probably rebooting.
 //!
-//! An absence begins when all of a host's disks fall silent, provided that the host has several disks or announced a shutdown. Repair then waits until each disk returns or fails, or the delay runs out. Absences within an hour add up, so that the replicas on a host that keeps crashing are eventually replaced. A new leader starts counting from zero.
+//! An absence begins when all of a host's disks fall silent, provided that the host has several
+//! disks or announced a shutdown. Repair then waits until each disk returns or fails, or the delay
+//! runs out. Absences within an hour add up, so that the replicas on a host that keeps crashing are
+//! eventually replaced. A new leader starts counting from zero.
 
 use crate::id::NodeId;
 use crate::model::Health;
@@ -83,16 +86,21 @@ impl Absences {
             // Await only suspect disks. A disk that is already dead was lost before this absence.
             let CurrentAbsence { missing, .. } =
                 self.current.get_or_insert(CurrentAbsence { since: now, missing: BTreeSet::new() });
-            missing.extend(disks.iter().filter(|disk| disk.health == Health::Suspect).map(|disk| disk.node));
+            missing.extend(
+                disks.iter().filter(|disk| disk.health == Health::Suspect).map(|disk| disk.node),
+            );
         }
 
         self.ended.retain(|absence| now < absence.end + ABSENCE_MEMORY);
         let Some(CurrentAbsence { since, missing }) = &mut self.current else { return delay };
 
         // Stop waiting for disks that have returned or failed.
-        missing.retain(|node| disks.iter().any(|disk| disk.node == *node && is_silent(disk) && !disk.has_failed));
+        missing.retain(|node| {
+            disks.iter().any(|disk| disk.node == *node && is_silent(disk) && !disk.has_failed)
+        });
 
-        let earlier_downtime: Duration = self.ended.iter().map(|absence| absence.end - absence.start).sum();
+        let earlier_downtime: Duration =
+            self.ended.iter().map(|absence| absence.end - absence.start).sum();
         let remaining_delay = delay.saturating_sub(earlier_downtime + now.saturating_sub(*since));
 
         if !is_offline && (missing.is_empty() || remaining_delay.is_zero()) {
@@ -109,7 +117,11 @@ mod tests {
     use Health::{Alive, Dead, Suspect};
 
     /// Reports one host's disk health at `minute`. Returns each disk's remaining wait in minutes.
-    fn at<const N: usize>(absences: &mut HostAbsences, minute: u64, health: [Health; N]) -> [Option<u64>; N] {
+    fn at<const N: usize>(
+        absences: &mut HostAbsences,
+        minute: u64,
+        health: [Health; N],
+    ) -> [Option<u64>; N] {
         with(absences, minute, health, |disk| disk)
     }
 
@@ -134,7 +146,9 @@ mod tests {
             Duration::from_secs(60 * minute),
         );
 
-        std::array::from_fn(|node| absences.awaited_for(NodeId(node as u64)).map(|wait| wait.as_secs() / 60))
+        std::array::from_fn(|node| {
+            absences.awaited_for(NodeId(node as u64)).map(|wait| wait.as_secs() / 60)
+        })
     }
 
     #[test]
@@ -162,7 +176,8 @@ mod tests {
     fn a_disk_that_has_failed_or_was_dead_before_is_not_awaited() {
         let absences = &mut HostAbsences::default();
         assert_eq!(at(absences, 0, [Dead, Suspect, Suspect]), [None, Some(10), Some(10)]);
-        let failed = |disk: DiskPresence| DiskPresence { has_failed: disk.node == NodeId(1), ..disk };
+        let failed =
+            |disk: DiskPresence| DiskPresence { has_failed: disk.node == NodeId(1), ..disk };
         assert_eq!(with(absences, 1, [Dead; 3], failed), [None, None, Some(9)]);
     }
 }

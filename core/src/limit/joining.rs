@@ -12,7 +12,8 @@ pub const HOST_NODES_MAX: usize = 1024;
 /// Maximum number of nodes in the description of a host, and of gateways in a reply.
 pub const DESCRIBED_NODES_MAX: usize = 256;
 
-/// Maximum length of the directory, the device and the error in the description of a disk, in bytes.
+/// Maximum length of the directory, the device and the error in the description of a disk, in
+/// bytes.
 pub const DISK_TEXT_BYTES_MAX: usize = 160;
 
 /// How often a machine's service reports to the leader, in milliseconds.
@@ -31,7 +32,8 @@ pub const HOST_USER_KEYS_MAX: usize = 1024;
 pub const WAITING_KEYS_MAX: usize = 4096;
 /// Length at which the revocation list stops recording access keys and withdrawn rights.
 ///
-/// Users can create these entries. The limit keeps them from filling the list, which would block an administrator's revocations.
+/// Users can create these entries. The limit keeps them from filling the list, which would block an
+/// administrator's revocations.
 pub const USER_REVOCATIONS_MAX: u64 = super::REVOCATIONS_MAX / 2;
 /// Maximum number of nodes that one request adds to a host, and of ports that one request probes.
 pub const JOINED_NODES_MAX: usize = 128;

@@ -1,4 +1,5 @@
-//! The limits of buckets, objects and access keys. Where Amazon S3 has the same limit, this is its value.
+//! The limits of buckets, objects and access keys. Where Amazon S3 has the same limit, this is its
+//! value.
 
 use std::ops::RangeInclusive;
 

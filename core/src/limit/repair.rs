@@ -24,7 +24,8 @@ pub const REPAIR_BACKLOG_UNREADABLE_MIN: usize = DEGRADED_BLOBS_MAX;
 
 /// Gap between health checks from which the leader concludes that it was paused itself.
 ///
-/// It may have missed heartbeats, so the gap does not count as the nodes' silence. If the setting `suspect_after_ms` is shorter, it applies instead.
+/// It may have missed heartbeats, so the gap does not count as the nodes' silence. If the setting
+/// `suspect_after_ms` is shorter, it applies instead.
 pub const LEADER_HELD_UP_MS: u64 = 5_000;
 /// Lower limit when a short `suspect_after_ms` replaces [`LEADER_HELD_UP_MS`].
 ///
@@ -35,7 +36,8 @@ pub const LEADER_HELD_UP_MIN_MS: u64 = 2_000;
 pub const SWEEP_PAUSE_MS: u64 = 10_000;
 /// Pause between two pages of the audit, in milliseconds.
 ///
-/// The audit scans all groups to find missing index entries. With pages of [`REPAIR_PAGE_MAX`] groups, auditing 10 million chunks in full groups takes about 3.5 hours.
+/// The audit scans all groups to find missing index entries. With pages of [`REPAIR_PAGE_MAX`]
+/// groups, auditing 10 million chunks in full groups takes about 3.5 hours.
 pub const AUDIT_PAUSE_MS: u64 = 5_000;
 
 /// Maximum number of replicas that repair creates at once in the whole cluster.
@@ -46,7 +48,8 @@ pub const REPAIR_COPIES_MAX: usize = 1024;
 pub const REPAIR_COPIES_PER_NODE_MAX: usize = 128;
 /// Maximum total size of one node's unfinished repair orders, in bytes.
 ///
-/// The limit applies separately to sending, receiving and verifying replicas. One transfer and a few verifications are always allowed.
+/// The limit applies separately to sending, receiving and verifying replicas. One transfer and a
+/// few verifications are always allowed.
 pub const REPAIR_BYTES_PER_NODE_MAX: u64 = 64 * 1024 * 1024;
 /// Number of pending verifications that a node may always have, whatever their size.
 pub const REPAIR_VERIFIES_PER_NODE_MIN: usize = 8;

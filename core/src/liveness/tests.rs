@@ -21,7 +21,13 @@ fn load(available_bytes: u64) -> StorageLoad {
 ///
 /// It reports its incarnation as the free space, so that a test can see which heartbeat counted.
 fn heartbeat(tracker: &mut HealthTracker, node: u64, incarnation: u64, at: u64) {
-    tracker.record_heartbeat(NodeId(node), Incarnation(incarnation), load(incarnation), false, seconds(at));
+    tracker.record_heartbeat(
+        NodeId(node),
+        Incarnation(incarnation),
+        load(incarnation),
+        false,
+        seconds(at),
+    );
 }
 
 /// Returns the health of [`NODE`] at each of these seconds.
@@ -57,7 +63,10 @@ fn a_pause_of_the_leader_is_not_counted_as_silence() {
     // The leader pauses for an hour.
     let pause_end = 45 + 3600;
     assert_eq!(tracker.advance(seconds(pause_end)), Some(Duration::from_secs(3600)));
-    assert_eq!(tracker.update([NODE, NodeId(2)], seconds(pause_end), ClusterTime(1))[0].1.to, Health::Alive);
+    assert_eq!(
+        tracker.update([NODE, NodeId(2)], seconds(pause_end), ClusterTime(1))[0].1.to,
+        Health::Alive
+    );
     assert_eq!(silent_seconds(&tracker, pause_end), Some(5));
     assert!(tracker.has_listened(seconds(pause_end)), "as before");
 
@@ -71,11 +80,19 @@ fn a_pause_of_the_leader_is_not_counted_as_silence() {
 
 #[test]
 fn where_windows_are_short_a_short_pause_of_the_leader_is_not_counted_either() {
-    let short = ClusterSettings { suspect_after_ms: 500, dead_after_ms: 1_000, ..ClusterSettings::default() };
+    let short = ClusterSettings {
+        suspect_after_ms: 500,
+        dead_after_ms: 1_000,
+        ..ClusterSettings::default()
+    };
     let mut tracker = HealthTracker::new(short, START);
     heartbeat(&mut tracker, 1, 1, 1);
 
-    assert_eq!(tracker.advance(seconds(2)), None, "no longer than the usual interval between calls");
+    assert_eq!(
+        tracker.advance(seconds(2)),
+        None,
+        "no longer than the usual interval between calls"
+    );
     assert_eq!(tracker.advance(seconds(5)), Some(Duration::from_secs(3)));
     assert_eq!(silent_seconds(&tracker, 5), Some(1));
 }
@@ -92,7 +109,8 @@ fn a_leader_does_not_listen_while_it_is_paused() {
 #[test]
 fn a_new_leader_counts_silence_from_its_election() {
     let tracker = tracker();
-    let expected = [Health::Unknown, Health::Unknown, Health::Suspect, Health::Suspect, Health::Dead];
+    let expected =
+        [Health::Unknown, Health::Unknown, Health::Suspect, Health::Suspect, Health::Dead];
     assert_eq!(health(&tracker, [0, 9, 10, 29, 30]), expected);
     assert_eq!((silent_seconds(&tracker, 30), tracker.load(NODE)), (None, None));
 }
@@ -189,7 +207,8 @@ fn a_candidate_that_several_nodes_report_as_slow_is_slow_unless_it_is_leaving() 
 fn every_change_of_health_is_recorded_with_its_cause() {
     let mut tracker = tracker();
     let time = |at: u64| ClusterTime(at * 1000);
-    let update = |tracker: &mut HealthTracker, at: u64| tracker.update([NODE], seconds(at), time(at));
+    let update =
+        |tracker: &mut HealthTracker, at: u64| tracker.update([NODE], seconds(at), time(at));
     assert_eq!(update(&mut tracker, 1), [], "nothing is known yet");
 
     heartbeat(&mut tracker, 1, 3, 2);
@@ -225,7 +244,10 @@ fn the_history_of_a_node_is_bounded() {
 
     let history = tracker.status(NODE, seconds(800)).history;
     assert_eq!(history.len(), HEALTH_HISTORY_MAX);
-    assert_eq!(history.last().map(|last| (last.at, last.to)), Some((ClusterTime(39), Health::Suspect)));
+    assert_eq!(
+        history.last().map(|last| (last.at, last.to)),
+        Some((ClusterTime(39), Health::Suspect))
+    );
 }
 
 #[test]
@@ -258,13 +280,20 @@ fn no_node_is_dead_before_a_leader_has_listened_for_the_whole_window() {
 #[test]
 fn shorter_windows_count_once_every_live_node_must_know_its_new_interval() {
     let mut tracker = tracker();
-    let shorter = ClusterSettings { suspect_after_ms: 6_000, dead_after_ms: 9_000, ..ClusterSettings::default() };
+    let shorter = ClusterSettings {
+        suspect_after_ms: 6_000,
+        dead_after_ms: 9_000,
+        ..ClusterSettings::default()
+    };
     tracker.change_settings(shorter, START);
 
     for at in 1..10 {
         assert_eq!(tracker.advance(seconds(at)), None);
     }
-    assert_eq!(health(&tracker, [5, 6, 9, 10]), [Health::Unknown, Health::Unknown, Health::Unknown, Health::Suspect]);
+    assert_eq!(
+        health(&tracker, [5, 6, 9, 10]),
+        [Health::Unknown, Health::Unknown, Health::Unknown, Health::Suspect]
+    );
 
     tracker.advance(seconds(10));
     assert_eq!(health(&tracker, [5, 6, 9]), [Health::Unknown, Health::Suspect, Health::Dead]);

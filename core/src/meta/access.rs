@@ -1,11 +1,15 @@
 //! Decides what a caller may do. Only this module and [`Requester`] evaluate grants.
 //!
-//! An [`Access`] is one caller in one view of the state. A log entry is checked in the state to which it is applied, and a
-//! query in the state that it reads. So no change can come between a check and what it allows.
+//! An [`Access`] is one caller in one view of the state. A log entry is checked in the state to
+//! which it is applied, and a query in the state that it reads. So no change can come between a
+//! check and what it allows.
 //!
-//! If the caller lacks a right, a request by path fails with [`Refusal::AccessDenied`], whether or not the path exists. A request by id fails as if the inode did not exist, unless the caller has some other right on it.
+//! If the caller lacks a right, a request by path fails with [`Refusal::AccessDenied`], whether or
+//! not the path exists. A request by id fails as if the inode did not exist, unless the caller has
+//! some other right on it.
 //!
-//! Deliberately absent: grants that deny, grants on files, and any use of the mode bits and owners of inodes.
+//! Deliberately absent: grants that deny, grants on files, and any use of the mode bits and owners
+//! of inodes.
 
 pub mod bucket;
 pub mod bucket_setting;
@@ -40,7 +44,9 @@ use crate::meta::inode::{description, inodes, version};
 use crate::meta::record::Caller;
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::path;
-use crate::model::{BucketRefusal, FilePath, FileTarget, OBSERVERS, Revoked, Right, Rights, Signer};
+use crate::model::{
+    BucketRefusal, FilePath, FileTarget, OBSERVERS, Revoked, Right, Rights, Signer,
+};
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
 
@@ -58,7 +64,11 @@ pub(super) fn user_of(view: &dyn StateReader, caller: &Caller) -> Result<String,
         Caller::Signed { signer: Signer::Anonymous, .. } => Ok(NOBODY.to_owned()),
         Caller::Signed { signer: Signer::Key(id, salt), .. } => {
             let key = access_key::usable(view, id)?.info;
-            if key.salt == *salt { Ok(key.user) } else { Err(BucketRefusal::NoSuchAccessKey.into()) }
+            if key.salt == *salt {
+                Ok(key.user)
+            } else {
+                Err(BucketRefusal::NoSuchAccessKey.into())
+            }
         }
         _ => Ok(caller.name().to_owned()),
     }
@@ -76,10 +86,12 @@ impl<'v> Access<'v> {
     /// Resolves the caller to a user, and loads that user's groups.
     ///
     /// # Errors
-    /// [`Refusal::Revoked`] if the user was removed, [`Refusal::UserDisabled`], [`BucketRefusal::NoSuchAccessKey`].
+    /// [`Refusal::Revoked`] if the user was removed, [`Refusal::UserDisabled`],
+    /// [`BucketRefusal::NoSuchAccessKey`].
     pub fn of(view: &'v dyn StateReader, caller: &Caller) -> Result<Access<'v>, MetadataError> {
         let user = user_of(view, caller)?;
-        if *caller != Caller::Cluster && revocation::is_revoked(view, &Revoked::User(user.clone()))? {
+        if *caller != Caller::Cluster && revocation::is_revoked(view, &Revoked::User(user.clone()))?
+        {
             return Err(Refusal::Revoked.into());
         }
 
@@ -99,7 +111,10 @@ impl<'v> Access<'v> {
     /// Returns this access for a client whose build supports format levels only up to `level`.
     #[must_use]
     pub fn up_to(&self, level: FormatLevel) -> Access<'v> {
-        Access { knows_snapshots: level >= FormatLevel::SECOND, ..Access::with(self.view, self.requester.clone()) }
+        Access {
+            knows_snapshots: level >= FormatLevel::SECOND,
+            ..Access::with(self.view, self.requester.clone())
+        }
     }
 
     /// Returns the name of the user whose rights the caller has.
@@ -121,12 +136,17 @@ impl<'v> Access<'v> {
     /// # Errors
     /// [`Refusal::NotObserver`].
     pub fn require_observer(&self) -> Result<(), Refusal> {
-        if self.is_observer() { Ok(()) } else { Err(Refusal::NotObserver { user: self.requester.user.clone() }) }
+        if self.is_observer() {
+            Ok(())
+        } else {
+            Err(Refusal::NotObserver { user: self.requester.user.clone() })
+        }
     }
 
     /// Returns true for administrators, hosts and members of the observers group.
     fn is_observer(&self) -> bool {
-        let is_host = self.requester.user.split_once('/').is_some_and(|(role, _)| role == Role::Host.word());
+        let is_host =
+            self.requester.user.split_once('/').is_some_and(|(role, _)| role == Role::Host.word());
         self.requester.is_privileged || self.requester.groups.contains(OBSERVERS) || is_host
     }
 
@@ -138,13 +158,21 @@ impl<'v> Access<'v> {
     /// Checks that the caller has the `needed` rights on a file or directory.
     ///
     /// For a directory, its own grants count too.
-    pub(super) fn require(&self, target: &FileTarget, needed: impl Into<Rights>) -> Result<Permit, MetadataError> {
+    pub(super) fn require(
+        &self,
+        target: &FileTarget,
+        needed: impl Into<Rights>,
+    ) -> Result<Permit, MetadataError> {
         let needed = needed.into();
         let permit = self.permit(target)?;
-        let Some(missing_right) = needed.without(permit.rights).iter().next() else { return Ok(permit) };
+        let Some(missing_right) = needed.without(permit.rights).iter().next() else {
+            return Ok(permit);
+        };
 
         match target {
-            FileTarget::Path(path) => Err(self.deny(path.start, path.name.as_bytes(), missing_right)),
+            FileTarget::Path(path) => {
+                Err(self.deny(path.start, path.name.as_bytes(), missing_right))
+            }
             FileTarget::Inode(id) | FileTarget::Revision(Revision { inode: id, .. }) => {
                 // Do not reveal that the inode exists to a caller who cannot see it.
                 if permit.rights.is_empty() && !self.is_on_the_way(target)? {
@@ -156,7 +184,11 @@ impl<'v> Access<'v> {
     }
 
     /// Checks the caller's rights in the parent directory of `path`, which need not exist.
-    pub(super) fn require_above(&self, path: &FilePath, needed: impl Into<Rights>) -> Result<Permit, MetadataError> {
+    pub(super) fn require_above(
+        &self,
+        path: &FilePath,
+        needed: impl Into<Rights>,
+    ) -> Result<Permit, MetadataError> {
         let rights = self.rights_at(path.start, directory_of(path.name.as_bytes()))?;
         match needed.into().without(rights).iter().next() {
             None => Ok(Permit::by_name(rights)),
@@ -167,7 +199,11 @@ impl<'v> Access<'v> {
     /// Like [`Access::require_above`], for any target.
     ///
     /// The root has no parent, so only an administrator passes the check for it.
-    pub(super) fn require_on_parent(&self, target: &FileTarget, right: Right) -> Result<Permit, MetadataError> {
+    pub(super) fn require_on_parent(
+        &self,
+        target: &FileTarget,
+        right: Right,
+    ) -> Result<Permit, MetadataError> {
         if self.requester.is_privileged {
             return Ok(Permit::ALL);
         }
@@ -194,7 +230,9 @@ impl<'v> Access<'v> {
         }
 
         Ok(match target {
-            FileTarget::Path(path) => Permit::by_name(self.rights_at(path.start, path.name.as_bytes())?),
+            FileTarget::Path(path) => {
+                Permit::by_name(self.rights_at(path.start, path.name.as_bytes())?)
+            }
             FileTarget::Inode(id) => self.on_inode(*id)?.unwrap_or(Permit::NONE),
             FileTarget::Revision(revision) => self.on_revision(*revision)?,
         })
@@ -206,9 +244,13 @@ impl<'v> Access<'v> {
         let first_link_rights = self.requester.at_first_name(self.view, id, &record)?;
 
         // Other hard links can add rights. Look them up only if the first link is not enough.
-        let can_read_and_write = first_link_rights.has(Right::Read) && first_link_rights.has(Right::Write);
-        let other_link_rights =
-            if can_read_and_write { Rights::NONE } else { self.requester.at_other_names(self.view, id, &record)? };
+        let can_read_and_write =
+            first_link_rights.has(Right::Read) && first_link_rights.has(Right::Write);
+        let other_link_rights = if can_read_and_write {
+            Rights::NONE
+        } else {
+            self.requester.at_other_names(self.view, id, &record)?
+        };
         Ok(Some(Permit {
             rights: first_link_rights | other_link_rights,
             shows_name: first_link_rights.has(Right::List),
@@ -217,7 +259,8 @@ impl<'v> Access<'v> {
 
     /// Returns what the caller may do with a revision of a file.
     ///
-    /// The rights come from the file's current location. An old version can outlive its file, in which case they come from its last location.
+    /// The rights come from the file's current location. An old version can outlive its file, in
+    /// which case they come from its last location.
     fn on_revision(&self, revision: Revision) -> Result<Permit, StateError> {
         if let Some(file) = PastFile::of_revision(self.view, revision)? {
             let rights = file.rights(self.view, &self.requester)?;
@@ -229,9 +272,11 @@ impl<'v> Access<'v> {
             return Ok(Permit::NONE);
         }
 
-        let current_commit = inodes::get(self.view, revision.inode)?.and_then(|record| Some(record.version()?.commit));
+        let current_commit = inodes::get(self.view, revision.inode)?
+            .and_then(|record| Some(record.version()?.commit));
         let is_current = current_commit == Some(revision.commit);
-        let old_version = if is_current { None } else { version::find_old(self.view, None, revision)? };
+        let old_version =
+            if is_current { None } else { version::find_old(self.view, None, revision)? };
         let Some(old_version) = old_version else { return Ok(file_permit.unwrap_or(Permit::NONE)) };
 
         // Show an old version's name only if the caller may also list its former location.
@@ -242,7 +287,11 @@ impl<'v> Access<'v> {
 
     /// Returns the caller's rights in the deepest existing directory on `path`.
     fn rights_at(&self, start: InodeId, path: &[u8]) -> Result<Rights, MetadataError> {
-        if self.requester.is_privileged { Ok(Rights::ALL) } else { Ok(self.descend(start, path)?.rights) }
+        if self.requester.is_privileged {
+            Ok(Rights::ALL)
+        } else {
+            Ok(self.descend(start, path)?.rights)
+        }
     }
 
     /// Follows `path` from `start`, and accumulates the caller's rights along it.

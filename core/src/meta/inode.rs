@@ -1,4 +1,5 @@
-//! Files and directories by their ids: versions, extents and the trash. Nothing here follows a path.
+//! Files and directories by their ids: versions, extents and the trash. Nothing here follows a
+//! path.
 
 pub mod account;
 pub mod bucket;

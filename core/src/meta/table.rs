@@ -1,7 +1,9 @@
-//! Typed tables in the ordered map of byte strings. [`tables`](super::state::tables) lists all of them.
+//! Typed tables in the ordered map of byte strings. [`tables`](super::state::tables) lists all of
+//! them.
 //!
-//! A key is the number of its table, followed by the parts of the [`Key`]. A value is the version of its [`Record`], followed
-//! by the record in postcard encoding. Decoding never panics, and fails with a [`DamagedRecord`] unless the bytes are exactly one valid row.
+//! A key is the number of its table, followed by the parts of the [`Key`]. A value is the version
+//! of its [`Record`], followed by the record in postcard encoding. Decoding never panics, and fails
+//! with a [`DamagedRecord`] unless the bytes are exactly one valid row.
 
 mod error;
 mod key;
@@ -24,11 +26,13 @@ use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
-/// A value that can be stored in a table. The order of its fields and variants is the storage format.
+/// A value that can be stored in a table. The order of its fields and variants is the storage
+/// format.
 pub trait Record: Serialize + DeserializeOwned {
     /// The first version of the format.
     const VERSION: u8;
-    /// The later versions in order, each with the level whose [added fields](crate::format::Added) it includes.
+    /// The later versions in order, each with the level whose [added fields](crate::format::Added)
+    /// it includes.
     ///
     /// Every version stays readable. A record is upgraded the next time that it is written.
     const LATER: &[(u8, FormatLevel)] = &[];
@@ -41,14 +45,16 @@ pub trait Record: Serialize + DeserializeOwned {
     /// Encodes the record in the newest version that a cluster at `level` supports.
     fn to_bytes(&self, level: FormatLevel) -> Vec<u8> {
         let later_version = Self::LATER.iter().rfind(|(_, since)| *since <= level);
-        let (version, level) = later_version.copied().unwrap_or((Self::VERSION, FormatLevel::FIRST));
+        let (version, level) =
+            later_version.copied().unwrap_or((Self::VERSION, FormatLevel::FIRST));
         at_level(level, || encoding::encode_after(&[version], self)).0
     }
 
     /// Decodes a record. Returns `None` if it is damaged, or has an unknown version.
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (version, bytes) = bytes.split_first()?;
-        let mut versions = [(Self::VERSION, FormatLevel::FIRST)].into_iter().chain(Self::LATER.iter().copied());
+        let mut versions =
+            [(Self::VERSION, FormatLevel::FIRST)].into_iter().chain(Self::LATER.iter().copied());
         let (_, level) = versions.find(|(candidate, _)| candidate == version)?;
         encoding::decode_at(level, bytes).ok().filter(Self::is_sound)
     }
@@ -76,7 +82,8 @@ impl<K, V> Clone for Table<K, V> {
 impl<K, V> Copy for Table<K, V> {}
 
 impl<K: Key, V: Record> Table<K, V> {
-    /// Declares a table. Its number is the first byte of its keys, and its name is for error messages.
+    /// Declares a table. Its number is the first byte of its keys, and its name is for error
+    /// messages.
     pub const fn new(number: u8, name: &'static str) -> Self {
         Table { number, name, level: FormatLevel::FIRST, rows: PhantomData }
     }
@@ -111,9 +118,15 @@ impl<K: Key, V: Record> Table<K, V> {
     /// Writes a row in the format of the cluster's level.
     ///
     /// # Panics
-    /// If the table does not exist at that level. Raft members that run an earlier release would not write the row.
+    /// If the table does not exist at that level. Raft members that run an earlier release would
+    /// not write the row.
     pub fn put(self, state: &mut StateOverlay<'_>, key: K, record: &V) {
-        assert!(self.level <= state.level, "format level {} has no table {}", state.level, self.name);
+        assert!(
+            self.level <= state.level,
+            "format level {} has no table {}",
+            state.level,
+            self.name
+        );
         state.put(self.encode(&key), record.to_bytes(state.level));
     }
 

@@ -82,8 +82,8 @@ use super::*;
 use crate::checksum::Digest;
 use crate::format::{Behaviour, FormatLevel};
 use crate::id::{
-    BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, Incarnation, InodeId, NodeId,
-    OperationId, RequestId, Revision, StoreId, UploadNonce,
+    BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, ClusterId, Epoch, GroupIndex, Incarnation,
+    InodeId, NodeId, OperationId, RequestId, Revision, StoreId, UploadNonce,
 };
 use crate::name::FileName;
 use crate::position::LeadershipId;
@@ -132,7 +132,12 @@ impl StateReader for Memory {
         Ok(self.pairs.get(key).cloned())
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, StateError> {
         self.scans.set(self.scans.get() + 1);
         self.scan_limit_max.set(self.scan_limit_max.get().max(limit));
         if is_empty(start, end) {
@@ -159,7 +164,10 @@ fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
     match (start, end) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
         (Bound::Included(start), Bound::Included(end)) => start > end,
-        (Bound::Included(start) | Bound::Excluded(start), Bound::Included(end) | Bound::Excluded(end)) => start >= end,
+        (
+            Bound::Included(start) | Bound::Excluded(start),
+            Bound::Included(end) | Bound::Excluded(end),
+        ) => start >= end,
     }
 }
 
@@ -223,7 +231,9 @@ impl Machine {
     pub fn at_level(level: FormatLevel, nodes: u64) -> Machine {
         let mut machine = Machine { user: ADMIN, ..Machine::default() };
         let settings = ClusterSettings::default();
-        machine.apply(Initialise { level, cluster: ClusterId(1), settings, secret: SECRET }).unwrap();
+        machine
+            .apply(Initialise { level, cluster: ClusterId(1), settings, secret: SECRET })
+            .unwrap();
         machine.level = level;
 
         for node in 1..=nodes {
@@ -261,7 +271,8 @@ impl Machine {
     /// Builds the log entry for a command, with the current time and user.
     pub fn entry(&self, command: impl Into<Proposal>) -> Entry {
         let mut entry = Entry::new(ClusterTime(self.now), self.leadership, self.caller(), command);
-        *entry.wall_time = self.level.has(Behaviour::EventsInApply).then_some(WallTime(START.0 + self.now));
+        *entry.wall_time =
+            self.level.has(Behaviour::EventsInApply).then_some(WallTime(START.0 + self.now));
         entry
     }
 
@@ -273,7 +284,11 @@ impl Machine {
         // A refused entry must have the same effect as a tick.
         if change.outcome.is_err() {
             let tick = Entry::new(entry.time, self.leadership, Caller::Cluster, Tick);
-            assert_eq!(change.changes, apply(&self.state, &tick).unwrap().changes, "{entry} was refused");
+            assert_eq!(
+                change.changes,
+                apply(&self.state, &tick).unwrap().changes,
+                "{entry} was refused"
+            );
         }
 
         self.recording.add(&self.state, &entry, &change);
@@ -288,12 +303,17 @@ impl Machine {
 
     /// Applies a command as the current user, and returns its outcome.
     pub fn apply<C: LogCommand>(&mut self, command: C) -> Result<C::Outcome, Refusal> {
-        self.execute(self.entry(command)).map(|outcome| C::outcome(outcome).expect("the outcome of this command"))
+        self.execute(self.entry(command))
+            .map(|outcome| C::outcome(outcome).expect("the outcome of this command"))
     }
 
     /// Returns the key of a request that is first tried now.
     pub fn key(&self, request: u128) -> RequestKey {
-        RequestKey { operation: self.operation, session: self.session, ..request_key(request, self.now) }
+        RequestKey {
+            operation: self.operation,
+            session: self.session,
+            ..request_key(request, self.now)
+        }
     }
 
     /// Applies a request with a fresh request key.
@@ -313,7 +333,10 @@ impl Machine {
 
     /// Reclaims space until no expired item remains.
     pub fn reclaim_all(&mut self) {
-        while self.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }).unwrap() {}
+        while self
+            .apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() })
+            .unwrap()
+        {}
     }
 
     pub fn register(&mut self, node: u64, boot: u128, store: u128) -> Result<Incarnation, Refusal> {
@@ -383,7 +406,13 @@ pub fn file_time(now: u64) -> FileTime {
 pub fn request_key(request: u128, first_tried_ms: u64) -> RequestKey {
     let time = file_time(first_tried_ms);
     let operation = OperationId::default();
-    RequestKey { id: RequestId(request), first_tried: ClusterTime(first_tried_ms), time, operation, session: None }
+    RequestKey {
+        id: RequestId(request),
+        first_tried: ClusterTime(first_tried_ms),
+        time,
+        operation,
+        session: None,
+    }
 }
 
 /// Builds a request that opens an upload for a new file named `text`.
@@ -405,18 +434,33 @@ pub fn replace_request(nonce: u128, text: &str) -> CreateBlob {
 
 /// Like [`create_request`] for an append.
 pub fn append_request(nonce: u128, text: &str) -> CreateBlob {
-    CreateBlob { target: UploadTarget::Append(path(text)), source_time: None, ..create_request(nonce, text) }
+    CreateBlob {
+        target: UploadTarget::Append(path(text)),
+        source_time: None,
+        ..create_request(nonce, text)
+    }
 }
 
 /// Builds a request to resume the upload of [`create_request`] from a source of `size` bytes.
 pub fn resume_request(nonce: u128, text: &str, size: u64) -> TakeOverUpload {
     let CreateBlob { nonce, target, chunk_size, replication, .. } = create_request(nonce, text);
-    TakeOverUpload { nonce, target, size, source_time: START.into(), compared: false, chunk_size, replication }
+    TakeOverUpload {
+        nonce,
+        target,
+        size,
+        source_time: START.into(),
+        compared: false,
+        chunk_size,
+        replication,
+    }
 }
 
 /// Like [`resume_request`] for an upload that may replace a file.
 pub fn resume_over(nonce: u128, text: &str, size: u64) -> TakeOverUpload {
-    TakeOverUpload { target: UploadTarget::Replace(path(text)), ..resume_request(nonce, text, size) }
+    TakeOverUpload {
+        target: UploadTarget::Replace(path(text)),
+        ..resume_request(nonce, text, size)
+    }
 }
 
 pub fn allocate_request(blob: BlobNumber, nonce: u128, group: u32, epoch: u32) -> AllocateGroup {
@@ -426,7 +470,12 @@ pub fn allocate_request(blob: BlobNumber, nonce: u128, group: u32, epoch: u32) -
     AllocateGroup { blob, nonce, group, epoch, excluded: vec![], reports: vec![] }
 }
 
-pub fn finished(blob: BlobNumber, nonce: u128, size: u64, reports: Vec<GroupReport>) -> FinishedUpload {
+pub fn finished(
+    blob: BlobNumber,
+    nonce: u128,
+    size: u64,
+    reports: Vec<GroupReport>,
+) -> FinishedUpload {
     FinishedUpload { blob, nonce: UploadNonce(nonce), size, reports }
 }
 

@@ -147,7 +147,10 @@ impl FromStr for Rights {
             if word == "all" {
                 rights = Rights::ALL;
             } else {
-                let right = Right::ALL.into_iter().find(|right| right.word() == word).ok_or(InvalidRights)?;
+                let right = Right::ALL
+                    .into_iter()
+                    .find(|right| right.word() == word)
+                    .ok_or(InvalidRights)?;
                 rights = rights | Rights::from(right);
             }
         }
@@ -169,7 +172,8 @@ impl Principal {
     /// Returns true if a user or group can have this name.
     #[must_use]
     pub fn is_name(name: &str) -> bool {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+        let is_allowed =
+            |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         (1..=PRINCIPAL_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
     }
 
@@ -325,6 +329,9 @@ mod tests {
     #[test]
     fn the_name_in_an_event_is_short() {
         let length = |bytes| EventPlace::new(InodeId(7), &vec![b'x'; bytes]).to_string().len();
-        assert_eq!([0, EVENT_NAME_BYTES_MAX, 9999].map(length), [1, EVENT_NAME_BYTES_MAX, EVENT_NAME_BYTES_MAX + 3]);
+        assert_eq!(
+            [0, EVENT_NAME_BYTES_MAX, 9999].map(length),
+            [1, EVENT_NAME_BYTES_MAX, EVENT_NAME_BYTES_MAX + 3]
+        );
     }
 }

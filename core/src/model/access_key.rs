@@ -35,7 +35,9 @@ impl AccessKeyId {
         const BITS_PER_DIGIT: u32 = 5;
         const DIGITS: u32 = 17;
 
-        let digit = |place: u32| char::from(BASE32_ALPHABET[(random >> (BITS_PER_DIGIT * place)) as usize % 32]);
+        let digit = |place: u32| {
+            char::from(BASE32_ALPHABET[(random >> (BITS_PER_DIGIT * place)) as usize % 32])
+        };
         AccessKeyId("DFS".chars().chain((0..DIGITS).map(digit)).collect())
     }
 
@@ -58,7 +60,8 @@ impl TryFrom<String> for AccessKeyId {
     type Error = InvalidAccessKey;
 
     fn try_from(text: String) -> Result<AccessKeyId, InvalidAccessKey> {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+        let is_allowed =
+            |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         let is_valid = ACCESS_KEY_ID_BYTES.contains(&text.len()) && text.bytes().all(is_allowed);
         if is_valid { Ok(AccessKeyId(text)) } else { Err(InvalidAccessKey::Id) }
     }
@@ -68,7 +71,8 @@ impl TryFrom<String> for AccessSecret {
     type Error = InvalidAccessKey;
 
     fn try_from(text: String) -> Result<AccessSecret, InvalidAccessKey> {
-        let is_valid = ACCESS_SECRET_BYTES.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
+        let is_valid = ACCESS_SECRET_BYTES.contains(&text.len())
+            && text.bytes().all(|byte| byte.is_ascii_graphic());
         if is_valid { Ok(AccessSecret(text)) } else { Err(InvalidAccessKey::Secret) }
     }
 }
@@ -108,7 +112,8 @@ pub enum Signer {
     Anonymous,
     /// The access key with this id and [`AccessKeyInfo::salt`].
     ///
-    /// A revoked id can be imported again. The salt ensures that an old secret in a gateway's cache does not work then.
+    /// A revoked id can be imported again. The salt ensures that an old secret in a gateway's cache
+    /// does not work then.
     Key(AccessKeyId, u64),
 }
 
@@ -165,7 +170,9 @@ impl fmt::Debug for KeySecret {
 
 /// Restores the master secret that the cluster had before a recovery.
 ///
-/// Keys derived from another secret stop working. Refused with [`NotFound`](crate::refusal::Refusal::NotFound) unless one of the first keys was derived from this secret.
+/// Keys derived from another secret stop working. Refused with
+/// [`NotFound`](crate::refusal::Refusal::NotFound) unless one of the first keys was derived from
+/// this secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportKeySecret {
     /// The exported secret.

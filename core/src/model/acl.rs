@@ -1,7 +1,8 @@
 //! POSIX access control lists (acl(5)), stored as extended attributes in Linux's format.
 //!
-//! With an access list, stat(2) shows its mask in place of the group's permissions. A client that does not enforce the list would
-//! give the mask to the whole group. So the stored mode is [`Acl::safe_permissions`], and [`posix_mode`] computes the usual one.
+//! With an access list, stat(2) shows its mask in place of the group's permissions. A client that
+//! does not enforce the list would give the mask to the whole group. So the stored mode is
+//! [`Acl::safe_permissions`], and [`posix_mode`] computes the usual one.
 
 use super::{ExtendedAttributes, ExtendedChange, FileAttributes, FileMode};
 use crate::refusal::Refusal;
@@ -85,7 +86,9 @@ impl Acl {
     /// Parses the value of an extended attribute. Returns `None` if it is not a valid ACL.
     #[must_use]
     pub fn decode(value: &[u8]) -> Option<Acl> {
-        let (entries, []) = value.strip_prefix(&ACL_VERSION.to_le_bytes())?.as_chunks::<8>() else { return None };
+        let (entries, []) = value.strip_prefix(&ACL_VERSION.to_le_bytes())?.as_chunks::<8>() else {
+            return None;
+        };
 
         let mut acl = Acl::default();
         let mut tags = Vec::new();
@@ -109,7 +112,8 @@ impl Acl {
             tags.push(tag);
         }
 
-        // Comparing the tags with the canonical sequence detects missing, repeated and misordered tags.
+        // Comparing the tags with the canonical sequence detects missing, repeated and misordered
+        // tags.
         let is_canonical = acl.entries().map(|entry| entry.tag).eq(tags);
         let lacks_mask = acl.mask.is_none() && acl.named().next().is_some();
         (is_canonical && !lacks_mask).then_some(acl)
@@ -133,9 +137,17 @@ impl Acl {
 
         [unnamed(OWNER_TAG, self.owner)]
             .into_iter()
-            .chain(self.users.iter().map(|&(id, permissions)| AclEntry { tag: USER_TAG, id, permissions }))
+            .chain(self.users.iter().map(|&(id, permissions)| AclEntry {
+                tag: USER_TAG,
+                id,
+                permissions,
+            }))
             .chain([unnamed(OWNING_GROUP_TAG, self.group)])
-            .chain(self.groups.iter().map(|&(id, permissions)| AclEntry { tag: GROUP_TAG, id, permissions }))
+            .chain(self.groups.iter().map(|&(id, permissions)| AclEntry {
+                tag: GROUP_TAG,
+                id,
+                permissions,
+            }))
             .chain(self.mask.map(|mask| unnamed(MASK_TAG, mask)))
             .chain([unnamed(OTHER_TAG, self.other)])
     }
@@ -156,8 +168,12 @@ impl Acl {
     pub fn safe_permissions(&self) -> u16 {
         let mask = self.mask.unwrap_or(RWX);
 
-        // A named user may be in the owning group or not, so its permissions limit both the group bits and the other bits.
-        let group = self.users.iter().fold(self.group & mask, |least, (_, permissions)| least & permissions);
+        // A named user may be in the owning group or not, so its permissions limit both the group
+        // bits and the other bits.
+        let group = self
+            .users
+            .iter()
+            .fold(self.group & mask, |least, (_, permissions)| least & permissions);
         let other = self.named().fold(self.other, |least, permissions| least & permissions & mask);
         self.owner << 6 | group << 3 | other
     }
@@ -169,7 +185,8 @@ impl Acl {
         self.owner = bits(6);
         self.other = bits(0);
 
-        // The group bits set the mask if there is one, and otherwise the owning group's permissions.
+        // The group bits set the mask if there is one, and otherwise the owning group's
+        // permissions.
         *self.mask.as_mut().unwrap_or(&mut self.group) = bits(3);
         self
     }
@@ -200,9 +217,15 @@ impl ExtendedChange {
     ///
     /// # Errors
     /// [`Refusal::Malformed`] if the value of a list is not valid.
-    pub fn apply(&self, attributes: &mut FileAttributes, extended: &mut ExtendedAttributes) -> Result<(), Refusal> {
+    pub fn apply(
+        &self,
+        attributes: &mut FileAttributes,
+        extended: &mut ExtendedAttributes,
+    ) -> Result<(), Refusal> {
         let acl = match &self.value {
-            Some(value) if is_acl(&self.name) => Some(Acl::decode(value).ok_or(Refusal::Malformed)?),
+            Some(value) if is_acl(&self.name) => {
+                Some(Acl::decode(value).ok_or(Refusal::Malformed)?)
+            }
             _ => None,
         };
 
@@ -226,9 +249,17 @@ mod tests {
     use proptest::prelude::*;
 
     fn lists() -> impl Strategy<Value = Acl> {
-        let named = || proptest::collection::btree_map(1..4_u32, 0..8_u16, 0..3).prop_map(Vec::from_iter);
+        let named =
+            || proptest::collection::btree_map(1..4_u32, 0..8_u16, 0..3).prop_map(Vec::from_iter);
         (0..8_u16, named(), 0..8_u16, named(), 0..8_u16, 0..8_u16).prop_map(
-            |(owner, users, group, groups, mask, other)| Acl { owner, users, group, groups, mask: Some(mask), other },
+            |(owner, users, group, groups, mask, other)| Acl {
+                owner,
+                users,
+                group,
+                groups,
+                mask: Some(mask),
+                other,
+            },
         )
     }
 
@@ -275,10 +306,15 @@ mod tests {
             [16, 0, 6, 0, 255, 255, 255, 255],
             [32, 0, 0, 0, 255, 255, 255, 255],
         ];
-        let value = |order: &[usize]| [vec![2, 0, 0, 0], order.iter().flat_map(|at| entries[*at]).collect()].concat();
+        let value = |order: &[usize]| {
+            [vec![2, 0, 0, 0], order.iter().flat_map(|at| entries[*at]).collect()].concat()
+        };
 
         let acl = Acl::decode(&value(&[0, 1, 2, 3, 4])).unwrap();
-        assert_eq!((acl.permissions(), acl.safe_permissions(), &acl.users[..]), (0o660, 0o640, &[(1000, 6)][..]));
+        assert_eq!(
+            (acl.permissions(), acl.safe_permissions(), &acl.users[..]),
+            (0o660, 0o640, &[(1000, 6)][..])
+        );
         assert_eq!(acl.encode(), value(&[0, 1, 2, 3, 4]));
 
         for invalid in [&[0, 1, 2, 4][..], &[1, 0, 2, 3, 4], &[0, 0, 2, 4], &[0, 2], &[]] {

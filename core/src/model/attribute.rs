@@ -58,7 +58,8 @@ impl FileMode {
 
     /// Returns the mode without the bits that give privileges.
     ///
-    /// Set-group-ID stays if the group cannot execute the file, because it then gives no privilege. See inode(7).
+    /// Set-group-ID stays if the group cannot execute the file, because it then gives no privilege.
+    /// See inode(7).
     #[must_use]
     pub fn unprivileged(self) -> FileMode {
         if self.0 & FileMode::GROUP_EXECUTE == 0 {
@@ -96,7 +97,13 @@ impl From<WallTime> for FileAttributes {
 
 impl From<FileTime> for FileAttributes {
     fn from(modified: FileTime) -> FileAttributes {
-        FileAttributes { file_type: FileType::Regular, modified, accessed: None, mode: None, owner: None }
+        FileAttributes {
+            file_type: FileType::Regular,
+            modified,
+            accessed: None,
+            mode: None,
+            owner: None,
+        }
     }
 }
 
@@ -135,7 +142,10 @@ impl AttributeChange {
         FileAttributes {
             modified: self.modified.unwrap_or(old.modified),
             accessed: self.accessed.or(old.accessed),
-            mode: self.mode.or(old.mode).map(|mode| if self.clears_set_id { mode.unprivileged() } else { mode }),
+            mode: self
+                .mode
+                .or(old.mode)
+                .map(|mode| if self.clears_set_id { mode.unprivileged() } else { mode }),
             owner: self.owner.or(old.owner),
             ..old
         }
@@ -218,7 +228,10 @@ impl ChangeOwner {
     #[must_use]
     pub fn completed(&self, stored: Option<FileOwner>) -> AttributeChange {
         let old = stored.unwrap_or(self.default);
-        let owner = FileOwner { user: self.user.unwrap_or(old.user), group: self.group.unwrap_or(old.group) };
+        let owner = FileOwner {
+            user: self.user.unwrap_or(old.user),
+            group: self.group.unwrap_or(old.group),
+        };
         AttributeChange { owner: Some(owner), ..self.change }
     }
 }
@@ -231,7 +244,10 @@ mod tests {
     fn a_write_clears_set_id_bits_of_the_present_mode_unless_a_chmod_follows() {
         let write = AttributeChange { clears_set_id: true, ..AttributeChange::default() };
         let after = |change: AttributeChange, mode: u32| {
-            change.apply(FileAttributes { mode: Some(mode.into()), ..FileTime(0).into() }).mode.map(u32::from)
+            change
+                .apply(FileAttributes { mode: Some(mode.into()), ..FileTime(0).into() })
+                .mode
+                .map(u32::from)
         };
 
         assert_eq!(
@@ -240,6 +256,9 @@ mod tests {
         );
 
         let chmod = AttributeChange { mode: Some(0o4711.into()), ..AttributeChange::default() };
-        assert_eq!([write.then(chmod), chmod.then(write)].map(|change| after(change, 0)), [Some(0o4711), Some(0o711)]);
+        assert_eq!(
+            [write.then(chmod), chmod.then(write)].map(|change| after(change, 0)),
+            [Some(0o4711), Some(0o711)]
+        );
     }
 }

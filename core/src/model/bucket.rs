@@ -21,7 +21,8 @@ pub struct BucketName(String);
 /// The error for a string that is not a valid bucket name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a bucket name has 3 to 63 lower-case letters, digits, hyphens and dots, and each part begins and ends with a letter or digit"
+    "a bucket name has 3 to 63 lower-case letters, digits, hyphens and dots, and each part begins \
+     and ends with a letter or digit"
 )]
 pub struct InvalidBucketName;
 
@@ -29,12 +30,18 @@ impl TryFrom<String> for BucketName {
     type Error = InvalidBucketName;
 
     fn try_from(text: String) -> Result<BucketName, InvalidBucketName> {
-        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        let is_label =
-            |label: &str| !label.is_empty() && label.trim_matches('-') == label && label.bytes().all(is_allowed);
+        let is_allowed =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        let is_label = |label: &str| {
+            !label.is_empty() && label.trim_matches('-') == label && label.bytes().all(is_allowed)
+        };
 
         let is_valid = BUCKET_NAME_BYTES.contains(&text.len()) && text.split('.').all(is_label);
-        if is_valid && text.parse::<Ipv4Addr>().is_err() { Ok(BucketName(text)) } else { Err(InvalidBucketName) }
+        if is_valid && text.parse::<Ipv4Addr>().is_err() {
+            Ok(BucketName(text))
+        } else {
+            Err(InvalidBucketName)
+        }
     }
 }
 
@@ -78,7 +85,8 @@ impl fmt::Display for BucketName {
 pub struct BucketInfo {
     /// The bucket's directory.
     ///
-    /// Requests identify the bucket by this id, so they cannot reach a later bucket with the same name.
+    /// Requests identify the bucket by this id, so they cannot reach a later bucket with the same
+    /// name.
     pub directory: InodeId,
     /// The bucket's name.
     pub name: BucketName,
@@ -256,7 +264,8 @@ pub struct RemoveBucket {
     pub bucket: InodeId,
     /// True to keep the directory and its files.
     ///
-    /// That is possible only if the bucket never had versioning. If false, the bucket must be empty.
+    /// That is possible only if the bucket never had versioning. If false, the bucket must be
+    /// empty.
     pub keeps_files: bool,
 }
 
@@ -378,11 +387,15 @@ pub enum BucketRefusal {
     /// The parts are not listed in ascending order.
     #[error("the parts are not in ascending order")]
     PartOrder,
-    /// A part other than the last one is smaller than [`PART_BYTES_MIN`](crate::limit::PART_BYTES_MIN).
+    /// A part other than the last one is smaller than
+    /// [`PART_BYTES_MIN`](crate::limit::PART_BYTES_MIN).
     #[error("part {0} is too small")]
     PartTooSmall(u16),
     /// The settings are too large, or have more than [`LIFECYCLE_RULES_MAX`] lifecycle rules.
-    #[error("the settings of the bucket are too large; it can have {LIFECYCLE_RULES_MAX} lifecycle rules")]
+    #[error(
+        "the settings of the bucket are too large; it can have {LIFECYCLE_RULES_MAX} lifecycle \
+         rules"
+    )]
     SettingsTooLarge,
     /// The access key does not exist, or was revoked.
     #[error("there is no such access key")]
@@ -407,9 +420,11 @@ pub enum BucketRefusal {
     /// The delete marker for one key of a batch would exceed the quota.
     #[error("the quota has no room for a delete marker")]
     NoSpace,
-    /// The name is [`HOMES`](super::HOMES), or was in use for something that the caller did not own.
+    /// The name is [`HOMES`](super::HOMES), or was in use for something that the caller did not
+    /// own.
     #[error(
-        "this name is reserved, because others have used it or will; choose another, or ask an admin to create the bucket"
+        "this name is reserved, because others have used it or will; choose another, or ask an \
+         admin to create the bucket"
     )]
     NameReserved,
     /// The user may not enable object lock, or the bucket allows no retention of this length.

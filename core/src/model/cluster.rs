@@ -68,7 +68,9 @@ pub struct SetNodeMode {
 
 /// Records that metadata nodes and gateways may be offline for maintenance.
 ///
-/// The record prevents another maintenance from breaking the majority, and mutes the alarm for a gateway. It does not affect Raft. The reply lists all metadata nodes that are now in maintenance.
+/// The record prevents another maintenance from breaking the majority, and mutes the alarm for a
+/// gateway. It does not affect Raft. The reply lists all metadata nodes that are now in
+/// maintenance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExcuseMembers {
     /// The metadata nodes and gateways.
@@ -85,7 +87,9 @@ pub struct ChangeSettings {
 }
 
 /// The health of a storage node, judged by its heartbeats.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub enum Health {
     /// The leader was elected too recently to judge the node.
     #[default]

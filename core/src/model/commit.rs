@@ -12,7 +12,9 @@
 //! | `O_TRUNC` and write | the written bytes | none | inode | `Replace` |
 //! | merge | bytes that the file has | what was read | inode | `Merge` |
 
-use super::{AttributeChange, FileAttributes, FileInfo, FilePath, NewObject, NewPart, StoredObject};
+use super::{
+    AttributeChange, FileAttributes, FileInfo, FilePath, NewObject, NewPart, StoredObject,
+};
 use crate::id::{InodeId, Revision};
 use crate::range::FileSpan;
 use serde::{Deserialize, Serialize};
@@ -26,7 +28,8 @@ pub struct Commit<U> {
     pub upload: Option<U>,
     /// The revision that supplies the bytes outside `ranges`, for `Replace` and `Merge`.
     ///
-    /// These bytes are zero beyond its end, or if there is no base. `InPlace` has a base only for ranges with [`RangeSource::Base`].
+    /// These bytes are zero beyond its end, or if there is no base. `InPlace` has a base only for
+    /// ranges with [`RangeSource::Base`].
     pub base: Option<Revision>,
     /// The changed ranges, in file order and without overlaps.
     ///
@@ -79,7 +82,9 @@ pub enum CommitTarget {
     Inode(InodeId),
     /// A new inode without a name.
     ///
-    /// It can be used for [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS). It gets the rights and quotas of the given directory, which may be in the trash, or of the root if the directory is gone.
+    /// It can be used for [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS). It gets the
+    /// rights and quotas of the given directory, which may be in the trash, or of the root if the
+    /// directory is gone.
     Nameless(InodeId, NewInode),
     /// A new object. The mode must be `Replace`, and the expectation `Any`.
     Object(Box<NewObject>),
@@ -96,7 +101,8 @@ pub struct NewInode {
     pub attributes: FileAttributes,
     /// The replication factor.
     ///
-    /// Defaults to the upload's or the directory's factor, but to no less than the base's. A caller without `manage` can only choose the directory's factor.
+    /// Defaults to the upload's or the directory's factor, but to no less than the base's. A caller
+    /// without `manage` can only choose the directory's factor.
     pub replication: Option<u8>,
 }
 
@@ -128,7 +134,9 @@ pub enum CommitMode {
     Append,
     /// Defragments the file: the uploaded ranges contain the same bytes as the base.
     ///
-    /// They replace only the parts that have not changed since the base. The file keeps its revision and times. Refused with [`Replaced`](crate::refusal::Refusal::Replaced) unless the base is a readable revision of the current version.
+    /// They replace only the parts that have not changed since the base. The file keeps its
+    /// revision and times. Refused with [`Replaced`](crate::refusal::Refusal::Replaced) unless the
+    /// base is a readable revision of the current version.
     Merge,
 }
 
@@ -141,7 +149,8 @@ pub struct Committed {
     pub previous: Option<Revision>,
     /// Ranges with so many extents that the caller should merge them.
     ///
-    /// Only a few commits report each range, so that several clients rarely merge it at the same time.
+    /// Only a few commits report each range, so that several clients rarely merge it at the same
+    /// time.
     pub crowded: Vec<FileSpan>,
     /// The version and the digests, if the target is an object or a part.
     pub object: Option<StoredObject>,
@@ -149,7 +158,8 @@ pub struct Committed {
 
 /// Reserves [`RESERVED_INODES`](crate::limit::RESERVED_INODES) ids for [`NewInode::id`].
 ///
-/// A mount needs a file's id before anything is stored. Only the caller can use the ids, and each only once.
+/// A mount needs a file's id before anything is stored. Only the caller can use the ids, and each
+/// only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReserveInodes;
 
@@ -199,13 +209,23 @@ impl<U> Commit<U> {
     pub fn whole(target: CommitTarget, expect: Expect, size: u64) -> Commit<U> {
         let ranges = EditedRange::all(size);
         let attributes = AttributeChange::default();
-        Commit { upload: None, base: None, ranges, size, attributes, target, expect, mode: CommitMode::Replace }
+        Commit {
+            upload: None,
+            base: None,
+            ranges,
+            size,
+            attributes,
+            target,
+            expect,
+            mode: CommitMode::Replace,
+        }
     }
 
     /// Returns a commit that copies a file's contents and attributes to a new file.
     #[must_use]
     pub fn copy(source: &FileInfo, to: FilePath, expect: Expect) -> Commit<U> {
-        let whole = Commit::whole(CommitTarget::Path(to, source.attributes.into()), expect, source.size);
+        let whole =
+            Commit::whole(CommitTarget::Path(to, source.attributes.into()), expect, source.size);
         Commit { base: Some(source.revision()), ranges: Vec::new(), ..whole }
     }
 

@@ -24,7 +24,8 @@ pub enum CredentialId {
 /// The creator of a credential.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Maker {
-    /// The credential is from before format level 2, or the cluster did not know it before its first use.
+    /// The credential is from before format level 2, or the cluster did not know it before its
+    /// first use.
     #[default]
     Unknown,
     /// The recovery key certified the credential.
@@ -38,7 +39,9 @@ pub enum Maker {
     },
     /// An issuer certified the key, but the cluster has no record of that.
     ///
-    /// Either the cluster did not request the certificate, or a recovery lost the record. The id names the oldest issuer that was valid when the key was first used. The key is valid only as long as that issuer is.
+    /// Either the cluster did not request the certificate, or a recovery lost the record. The id
+    /// names the oldest issuer that was valid when the key was first used. The key is valid only as
+    /// long as that issuer is.
     Issuer(KeyId),
 }
 

@@ -8,7 +8,8 @@ use std::fmt;
 
 /// Creates an explicit directory, which stays even when it is empty.
 ///
-/// If the directory exists, replaces its attributes. A request without permissions leaves an existing explicit directory unchanged.
+/// If the directory exists, replaces its attributes. A request without permissions leaves an
+/// existing explicit directory unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MakeDirectory {
     /// The name of the directory, without a slash at the end.

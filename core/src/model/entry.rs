@@ -15,7 +15,8 @@ pub struct FileInfo {
     pub inode: InodeId,
     /// The file's path, as given in the request or relative to a listing's start directory.
     ///
-    /// For a request by inode id, this is one of the file's full paths, or its last one if it was deleted.
+    /// For a request by inode id, this is one of the file's full paths, or its last one if it was
+    /// deleted.
     pub name: FileName,
     /// The commit that last changed the file's contents.
     pub commit: CommitNumber,
@@ -100,7 +101,8 @@ impl DirectoryInfo {
             return None;
         }
 
-        // A snapshot's top directory shares its inode id with its parent, which lists the snapshots.
+        // A snapshot's top directory shares its inode id with its parent, which lists the
+        // snapshots.
         let commit = if self.parent == self.inode { CommitNumber::NOW } else { snapshot };
         Some(Revision { inode: self.parent, commit })
     }
@@ -130,7 +132,8 @@ impl ListEntry {
     /// Returns the extended attributes.
     #[must_use]
     pub fn extended(&self) -> &ExtendedAttributes {
-        let (ListEntry::File(FileInfo { extended, .. }) | ListEntry::Directory(DirectoryInfo { extended, .. })) = self;
+        let (ListEntry::File(FileInfo { extended, .. })
+        | ListEntry::Directory(DirectoryInfo { extended, .. })) = self;
         extended
     }
 

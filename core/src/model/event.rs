@@ -1,8 +1,8 @@
 //! The event log, which records the decisions of the cluster and its operators.
 
 use super::{
-    AccessKeyId, ChangedGrant, ChangedQuota, EventPlace, InvitedRole, KeyHolder, NodeAddress, NodeMode, Principal,
-    Quota,
+    AccessKeyId, ChangedGrant, ChangedQuota, EventPlace, InvitedRole, KeyHolder, NodeAddress,
+    NodeMode, Principal, Quota,
 };
 use crate::format::FormatLevel;
 use crate::id::{History, KeyId, NodeId, SessionId};
@@ -26,7 +26,9 @@ pub struct Event {
 
 /// A decision of the metadata leader or of an operator.
 ///
-/// The metadata stores this type, so a change to it or to the type of a field changes the stored format. All fields are short, so that a page of events fits into a log entry. Clients format the events as text.
+/// The metadata stores this type, so a change to it or to the type of a field changes the stored
+/// format. All fields are short, so that a page of events fits into a log entry. Clients format the
+/// events as text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
     /// A metadata node became the leader.
@@ -296,7 +298,8 @@ pub enum Decision {
         key: KeyId,
         /// Number of new nodes.
         nodes: u32,
-        /// The id of the invitation; absent if a host added disks, or the recovery key had certified the key.
+        /// The id of the invitation; absent if a host added disks, or the recovery key had
+        /// certified the key.
         invitation: Option<KeyId>,
     },
     /// A host was removed, and its keys were revoked.
@@ -346,7 +349,8 @@ pub enum Decision {
         /// The holder named in the key's certificate.
         holder: KeyHolder,
     },
-    /// After a recovery, an administrator stopped waiting for the revocation list of a storage node.
+    /// After a recovery, an administrator stopped waiting for the revocation list of a storage
+    /// node.
     RevocationListSkipped {
         /// The name of the administrator.
         by: String,
@@ -422,7 +426,8 @@ impl Decision {
 
     /// Merges `next` into this decision if it repeats the same action on more files.
     ///
-    /// Returns true if it was merged. Without merging, a bulk change would push all other events out of the log.
+    /// Returns true if it was merged. Without merging, a bulk change would push all other events
+    /// out of the log.
     pub fn absorb(&mut self, next: &Decision) -> bool {
         match (self, next) {
             (
@@ -444,9 +449,10 @@ impl Decision {
                 *files += next_files;
                 *bytes = bytes.saturating_add(*next_bytes);
             }
-            (Decision::ReferenceAbandoned { by, others, .. }, Decision::ReferenceAbandoned { by: next_by, .. })
-                if by == next_by =>
-            {
+            (
+                Decision::ReferenceAbandoned { by, others, .. },
+                Decision::ReferenceAbandoned { by: next_by, .. },
+            ) if by == next_by => {
                 *others += 1;
             }
             _ => return false,

@@ -78,7 +78,9 @@ impl HostDescription {
     pub fn is_valid(&self) -> bool {
         let is_valid_disk = |disk: &DiskDescription| {
             let fault = disk.fault.as_ref().map(DiskFault::to_string).unwrap_or_default();
-            [&disk.directory, &disk.device, &fault].into_iter().all(|text| DiskDescription::is_text(text))
+            [&disk.directory, &disk.device, &fault]
+                .into_iter()
+                .all(|text| DiskDescription::is_text(text))
         };
 
         self.nodes.len() <= DESCRIBED_NODES_MAX

@@ -14,7 +14,8 @@ pub struct PublicKey(pub [u8; 32]);
 
 impl PublicKey {
     /// The DER bytes before the key in a `SubjectPublicKeyInfo` (RFC 8410, section 4).
-    const PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+    const PREFIX: [u8; 12] =
+        [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
     /// Reads a `SubjectPublicKeyInfo` in DER. Returns `None` for other kinds of keys.
     #[must_use]
@@ -224,7 +225,8 @@ pub enum JoinRefusal {
     IssuerInUse,
     /// The cluster has not certified this key, or a recovery has lost the record.
     #[error(
-        "the cluster does not know this key; a user needs a new invitation, and a machine `dfs-cli certs renew --recovery-key FILE`"
+        "the cluster does not know this key; a user needs a new invitation, and a machine \
+         `dfs-cli certs renew --recovery-key FILE`"
     )]
     UnknownKey,
     /// No host with this name has joined.
@@ -235,7 +237,8 @@ pub enum JoinRefusal {
     HostHasNode(NodeName),
     /// The host's record was lost in a recovery, and another host has taken its name.
     #[error(
-        "another host has this name; change it in machine.toml, and run `dfs-cli certs renew --recovery-key FILE` again"
+        "another host has this name; change it in machine.toml, and run `dfs-cli certs renew \
+         --recovery-key FILE` again"
     )]
     NameInUse,
 }

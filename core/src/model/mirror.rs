@@ -1,6 +1,7 @@
 //! Mirrors, which copy a directory tree from one cluster to another.
 //!
-//! The *target* directory follows the snapshots of the *source* directory. Each *round* copies one snapshot, its *goal*. The last complete round is the *checkpoint*. See ADR 0064.
+//! The *target* directory follows the snapshots of the *source* directory. Each *round* copies one
+//! snapshot, its *goal*. The last complete round is the *checkpoint*. See ADR 0064.
 
 use super::{Digests, ExtendedAttributes, FileAttributes, FileTarget, SnapshotSchedule};
 use crate::id::{ClusterId, CommitNumber, InodeId, SessionId, SnapshotId};
@@ -22,7 +23,8 @@ pub struct Mirror {
     pub role: MirrorRole,
     /// True after a metadata recovery, until an administrator sets or confirms the role.
     ///
-    /// The sites may have swapped roles since the backup, so the root is read-only and paused meanwhile.
+    /// The sites may have swapped roles since the backup, so the root is read-only and paused
+    /// meanwhile.
     pub is_unconfirmed: bool,
 }
 
@@ -173,13 +175,15 @@ pub enum MirrorChange {
     SetPace(MirrorPace),
     /// Makes a target's next round compare both trees in full.
     ///
-    /// Also puts a hold on the checkpoint's snapshot. The given source may differ from the previous one.
+    /// Also puts a hold on the checkpoint's snapshot. The given source may differ from the previous
+    /// one.
     Resync(MirrorSource),
     /// Makes a source read-only.
     Demote,
     /// Makes a target or a demoted source writable.
     Promote {
-        /// If false, the directory must be a target whose checkpoint is the last state of its source.
+        /// If false, the directory must be a target whose checkpoint is the last state of its
+        /// source.
         is_forced: bool,
     },
     /// Confirms the role after a recovery.
@@ -231,7 +235,8 @@ pub struct AdvanceMirror {
 
 /// A step of a mirror round.
 ///
-/// `Begin` and `Restore` assign the round to the request's session, even if another session was running it.
+/// `Begin` and `Restore` assign the round to the request's session, even if another session was
+/// running it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoundStep {
     /// Begins a round, or resumes the open round if it has this goal.
@@ -288,7 +293,10 @@ pub enum MirrorRefusal {
     TooManySnapshots,
     #[error("the mirror is paused")]
     Paused,
-    #[error("the directory is read-only until an administrator confirms its role in its mirror after the recovery")]
+    #[error(
+        "the directory is read-only until an administrator confirms its role in its mirror after \
+         the recovery"
+    )]
     Unconfirmed,
     #[error("another run of the mirror, or an administrator, has taken over")]
     Superseded,
@@ -296,11 +304,16 @@ pub enum MirrorRefusal {
     RoundOpen,
     #[error("the mirror has not completed a round yet")]
     NoCheckpoint,
-    #[error("the other site may still be written to, or may have later changes; only a forced promotion is possible")]
+    #[error(
+        "the other site may still be written to, or may have later changes; only a forced \
+         promotion is possible"
+    )]
     NeedsForce,
     #[error("the directory is not empty, and has no snapshot in common with the source")]
     NotEmpty,
-    #[error("the directory was changed since the last snapshot that it has in common with the source")]
+    #[error(
+        "the directory was changed since the last snapshot that it has in common with the source"
+    )]
     Diverged,
     #[error("no directory below the target of a mirror can have snapshots of its own")]
     NestedRoot,
@@ -370,7 +383,8 @@ impl NewTarget {
     /// The default snapshot schedule of a target.
     ///
     /// These snapshots preserve the data if all files at the source are deleted or encrypted.
-    pub const SCHEDULE: SnapshotSchedule = SnapshotSchedule { hourly: 24, daily: 7, weekly: 0, monthly: 0 };
+    pub const SCHEDULE: SnapshotSchedule =
+        SnapshotSchedule { hourly: 24, daily: 7, weekly: 0, monthly: 0 };
 }
 
 impl TargetRole {
@@ -421,7 +435,8 @@ impl TargetRole {
 impl MirrorGoal {
     /// Returns the name of the directory in the root that holds a round's temporary entries.
     ///
-    /// It cannot clash with a name in the snapshot, because the id is unknown until the snapshot is taken.
+    /// It cannot clash with a name in the snapshot, because the id is unknown until the snapshot is
+    /// taken.
     #[must_use]
     pub fn work_directory(&self) -> String {
         format!(".mirror-{}", self.id)
@@ -440,7 +455,9 @@ impl fmt::Display for MirrorChange {
             MirrorChange::Resync(_) => f.write_str("begun a resync"),
             MirrorChange::Demote => f.write_str("demoted this site"),
             MirrorChange::Promote { is_forced: false } => f.write_str("promoted this site"),
-            MirrorChange::Promote { is_forced: true } => f.write_str("forced the promotion of this site"),
+            MirrorChange::Promote { is_forced: true } => {
+                f.write_str("forced the promotion of this site")
+            }
             MirrorChange::Confirm => f.write_str("confirmed the role"),
             MirrorChange::Remove => f.write_str("removed the mirror"),
         }

@@ -30,7 +30,9 @@ pub fn describes_bytes(attribute: &str) -> bool {
 
 /// Returns true if an S3 attribute becomes stale when the file's contents change.
 ///
-/// Programs name their metadata freely, so this looks for common words for digests, sizes, times and encryption. For example, rclone uses `mtime` and `md5chksum`, s3cmd uses `s3cmd-attrs`, and Amazon's encryption clients use `x-amz-iv`.
+/// Programs name their metadata freely, so this looks for common words for digests, sizes, times
+/// and encryption. For example, rclone uses `mtime` and `md5chksum`, s3cmd uses `s3cmd-attrs`, and
+/// Amazon's encryption clients use `x-amz-iv`.
 #[must_use]
 pub fn depends_on_bytes(attribute: &str) -> bool {
     const WORDS: [&str; 12] = [
@@ -49,7 +51,9 @@ pub fn depends_on_bytes(attribute: &str) -> bool {
     ];
     const PREFIXES: [&str; 7] = ["blake", "crc", "md5", "sha1", "sha2", "sha3", "sha5"];
 
-    let is_known = |word: &str| WORDS.contains(&word) || PREFIXES.iter().any(|prefix| word.starts_with(prefix));
+    let is_known = |word: &str| {
+        WORDS.contains(&word) || PREFIXES.iter().any(|prefix| word.starts_with(prefix))
+    };
     match attribute.strip_prefix(METADATA_ATTRIBUTE) {
         Some(name) => name.starts_with("x-amz-") || name.split(['-', '_', '.']).any(is_known),
         None => attribute.strip_prefix(HEADER_ATTRIBUTE) == Some("content-encoding"),
@@ -75,7 +79,11 @@ impl ObjectKey {
     /// Parses an S3 key. Fails if the key is not a valid file path.
     pub fn new(bucket: InodeId, key: &str) -> Result<ObjectKey, InvalidName> {
         let directory = key.strip_suffix('/');
-        Ok(ObjectKey { bucket, name: FileName::new(directory.unwrap_or(key))?, is_directory: directory.is_some() })
+        Ok(ObjectKey {
+            bucket,
+            name: FileName::new(directory.unwrap_or(key))?,
+            is_directory: directory.is_some(),
+        })
     }
 
     /// Returns the path of the file or directory.
@@ -114,7 +122,8 @@ pub struct MultipartId(pub u64);
 
 /// An HTTP entity tag.
 ///
-/// It is written without quotes, as 32 hexadecimal digits followed by `-` and `parts` if that is present.
+/// It is written without quotes, as 32 hexadecimal digits followed by `-` and `parts` if that is
+/// present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Etag {
     /// The MD5 of the contents, the MD5 of the parts' digests, or a digest of the revision.
@@ -130,7 +139,8 @@ pub struct InvalidObjectId;
 
 impl Etag {
     /// The ETag of an empty object: the MD5 of the empty message (RFC 1321, appendix A.5).
-    pub const EMPTY: Etag = Etag { digest: 0xd41d8cd98f00b204e9800998ecf8427e_u128.to_be_bytes(), parts: None };
+    pub const EMPTY: Etag =
+        Etag { digest: 0xd41d8cd98f00b204e9800998ecf8427e_u128.to_be_bytes(), parts: None };
 
     /// Derives an ETag from a revision, for contents whose MD5 is unknown.
     ///
@@ -158,7 +168,9 @@ impl FromStr for Etag {
 
     fn from_str(text: &str) -> Result<Etag, InvalidObjectId> {
         let (digest, parts) = match text.split_once('-') {
-            Some((digest, parts)) => (digest, Some(parts.parse::<u16>().map_err(|_| InvalidObjectId)?)),
+            Some((digest, parts)) => {
+                (digest, Some(parts.parse::<u16>().map_err(|_| InvalidObjectId)?))
+            }
             None => (text, None),
         };
         Ok(Etag { digest: parse_hex(digest, 32)?.to_be_bytes(), parts })
@@ -260,7 +272,8 @@ pub enum RetentionMode {
 
 /// Protects an object version from deletion until a given time.
 ///
-/// The retention ends only when the wall clock has reached that time and its full duration has also passed in cluster time. So a wrong clock cannot end it early.
+/// The retention ends only when the wall clock has reached that time and its full duration has also
+/// passed in cluster time. So a wrong clock cannot end it early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectRetention {
     /// Whether the retention can be bypassed.
@@ -305,7 +318,8 @@ impl EtagPattern {
 pub struct ObjectCondition {
     /// The object's ETag must match this pattern.
     ///
-    /// If the object does not exist, a write fails with [`NotFound`](crate::refusal::Refusal::NotFound).
+    /// If the object does not exist, a write fails with
+    /// [`NotFound`](crate::refusal::Refusal::NotFound).
     pub if_match: Option<EtagPattern>,
     /// The object must be absent, or its ETag must not match this pattern.
     pub if_none_match: Option<EtagPattern>,
@@ -429,7 +443,8 @@ pub enum ObjectChange {
     Retention {
         /// The new retention.
         retention: Option<ObjectRetention>,
-        /// True if a retention in governance mode may be shortened, removed or given the other mode.
+        /// True if a retention in governance mode may be shortened, removed or given the other
+        /// mode.
         bypasses_governance: bool,
     },
     /// Sets or lifts the legal hold.
@@ -516,7 +531,9 @@ mod tests {
         }
 
         assert!(
-            ["", "1", "+000000000000001", "00000000000000001"].iter().all(|text| text.parse::<MultipartId>().is_err())
+            ["", "1", "+000000000000001", "00000000000000001"]
+                .iter()
+                .all(|text| text.parse::<MultipartId>().is_err())
         );
     }
 }

@@ -7,7 +7,8 @@ use std::fmt;
 
 /// A name relative to a directory.
 ///
-/// If the directory is gone, the request fails with [`Refusal::DirectoryGone`](crate::refusal::Refusal::DirectoryGone).
+/// If the directory is gone, the request fails with
+/// [`Refusal::DirectoryGone`](crate::refusal::Refusal::DirectoryGone).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilePath {
     /// The directory in which the path starts.

@@ -169,14 +169,17 @@ impl fmt::Display for QuotaExcess {
 impl QuotaChange {
     /// Builds a change of a user's quota, with a default for the file limit.
     ///
-    /// If `files` is absent, the limit is one file per 16 KiB, as in mke2fs(8), and at least 10,000. A byte limit alone would let the user fill the metadata with empty files.
+    /// If `files` is absent, the limit is one file per 16 KiB, as in mke2fs(8), and at least
+    /// 10,000. A byte limit alone would let the user fill the metadata with empty files.
     #[must_use]
     pub fn of_user(bytes: LimitChange, files: Option<LimitChange>) -> QuotaChange {
         const BYTES_PER_FILE: u64 = 16 * 1024;
         const FILES_MIN: u64 = 10_000;
 
         let default_files = match bytes {
-            LimitChange::Set(bytes) => LimitChange::Set(bytes.map(|bytes| (bytes / BYTES_PER_FILE).max(FILES_MIN))),
+            LimitChange::Set(bytes) => {
+                LimitChange::Set(bytes.map(|bytes| (bytes / BYTES_PER_FILE).max(FILES_MIN)))
+            }
             LimitChange::Keep => LimitChange::Keep,
         };
         QuotaChange { bytes, files: files.unwrap_or(default_files) }

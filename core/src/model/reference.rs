@@ -1,8 +1,10 @@
 //! References to blobs: everything that prevents a blob from being freed. See ADR 0053.
 //!
-//! [`ReferenceKind`] is a closed list. Code that must cover all references matches it without a wildcard, or walks [`ReferenceKind::ALL`].
+//! [`ReferenceKind`] is a closed list. Code that must cover all references matches it without a
+//! wildcard, or walks [`ReferenceKind::ALL`].
 //!
-//! Chunks that are unknown after a metadata recovery deliberately have no reference. They cannot be read, and are not repaired.
+//! Chunks that are unknown after a metadata recovery deliberately have no reference. They cannot be
+//! read, and are not repaired.
 
 use super::{EventPlace, MultipartId, ObjectVersion};
 use crate::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, SessionId};
@@ -89,17 +91,21 @@ impl ReferenceKind {
     #[must_use]
     pub fn quota_effect(self) -> QuotaEffect {
         match self {
-            ReferenceKind::File | ReferenceKind::OlderVersion | ReferenceKind::Part | ReferenceKind::Held => {
-                QuotaEffect::Used
-            }
+            ReferenceKind::File
+            | ReferenceKind::OlderVersion
+            | ReferenceKind::Part
+            | ReferenceKind::Held => QuotaEffect::Used,
             ReferenceKind::Upload => QuotaEffect::Reserved,
-            ReferenceKind::Trash | ReferenceKind::Displaced | ReferenceKind::Snapshot => QuotaEffect::Exempt,
+            ReferenceKind::Trash | ReferenceKind::Displaced | ReferenceKind::Snapshot => {
+                QuotaEffect::Exempt
+            }
         }
     }
 
     /// Returns true if [`SetReferenceCopies`] applies to this kind of reference.
     ///
-    /// Displaced bytes use their file's replication factor, a held file has no directory to inherit one from, and an upload's client chooses its own.
+    /// Displaced bytes use their file's replication factor, a held file has no directory to inherit
+    /// one from, and an upload's client chooses its own.
     #[must_use]
     pub fn follows_replication(self) -> bool {
         match self {
@@ -270,7 +276,8 @@ mod tests {
 
     #[test]
     fn the_list_has_every_kind() {
-        let kinds: Vec<ReferenceKind> = (0..u8::MAX / 2).filter_map(|number| decode(&[number]).ok()).collect();
+        let kinds: Vec<ReferenceKind> =
+            (0..u8::MAX / 2).filter_map(|number| decode(&[number]).ok()).collect();
         assert_eq!(kinds, ReferenceKind::ALL);
     }
 }

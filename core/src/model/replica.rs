@@ -54,7 +54,8 @@ pub struct CopyOrder {
     pub incarnation: Incarnation,
     /// How many times the target had been permitted to delete surplus replicas.
     ///
-    /// The new replica counts only if this number is unchanged, because the node may otherwise have deleted it too.
+    /// The new replica counts only if this number is unchanged, because the node may otherwise have
+    /// deleted it too.
     pub drops: u32,
     /// The node whose lost replica the new one replaces, if any.
     pub replaces: Option<NodeId>,
@@ -115,7 +116,13 @@ impl Receipt {
     /// Creates the receipt for a damaged replica that the node found on its own.
     #[must_use]
     pub fn of_damage(chunk: ChunkId, epoch: Epoch) -> Receipt {
-        Receipt { mark: OrderMark::NONE, chunk, epoch, copy: None, outcome: OrderOutcome::SourceDamaged }
+        Receipt {
+            mark: OrderMark::NONE,
+            chunk,
+            epoch,
+            copy: None,
+            outcome: OrderOutcome::SourceDamaged,
+        }
     }
 
     /// Creates the receipt for a replica that was reported as damaged, but later read intact.

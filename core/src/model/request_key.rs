@@ -11,7 +11,8 @@ pub struct RequestKey {
     pub id: RequestId,
     /// The cluster time of the first attempt, as reported by the leader.
     ///
-    /// It may be slightly too early. A request that is too old is refused, because the leader no longer knows whether an earlier attempt was executed.
+    /// It may be slightly too early. A request that is too old is refused, because the leader no
+    /// longer knows whether an earlier attempt was executed.
     pub first_tried: ClusterTime,
     /// The client's wall-clock time.
     ///

@@ -44,7 +44,9 @@ impl Revoked {
     #[must_use]
     pub fn level(&self) -> FormatLevel {
         match self {
-            Revoked::User(_) | Revoked::Key(_) | Revoked::Member(_) | Revoked::IssuersBefore(_) => FormatLevel::FIRST,
+            Revoked::User(_) | Revoked::Key(_) | Revoked::Member(_) | Revoked::IssuersBefore(_) => {
+                FormatLevel::FIRST
+            }
             Revoked::AccessKey(..) | Revoked::Rights { .. } => FormatLevel::SECOND,
         }
     }
@@ -56,7 +58,9 @@ impl fmt::Display for Revoked {
             Revoked::User(name) => write!(f, "user {name}"),
             Revoked::Key(key) => write!(f, "key {key}"),
             Revoked::Member(node) => write!(f, "node {}", NodeName::metadata(*node)),
-            Revoked::IssuersBefore(history) => write!(f, "signing keys from before recovery {}", history.number()),
+            Revoked::IssuersBefore(history) => {
+                write!(f, "signing keys from before recovery {}", history.number())
+            }
             Revoked::AccessKey(id, _) => write!(f, "access key {id}"),
             Revoked::Rights { directory, principal, rights, .. } => {
                 write!(f, "rights {rights} of {principal} on #{directory}")

@@ -1,6 +1,7 @@
 //! Client sessions and their file locks.
 //!
-//! A session *claims* each file that it locks, or keeps open after its last name was removed. A claimed file is never freed.
+//! A session *claims* each file that it locks, or keeps open after its last name was removed. A
+//! claimed file is never freed.
 
 use crate::id::{InodeId, SessionId};
 use crate::limit::SESSION_SLOTS;
@@ -79,7 +80,9 @@ pub struct EndSession {
 ///
 /// The client resolves conflicts within its own session.
 ///
-/// The request contains the whole claim, so after an unknown outcome the client can simply send another request. Requests are numbered per slot, as in NFS (RFC 8881, section 2.10.6.1), so a delayed request never undoes a later one.
+/// The request contains the whole claim, so after an unknown outcome the client can simply send
+/// another request. Requests are numbered per slot, as in NFS (RFC 8881, section 2.10.6.1), so a
+/// delayed request never undoes a later one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetClaim {
     /// The session.
@@ -126,7 +129,8 @@ pub struct ForgetSessions {
 
 /// Restores an expired session with all its locks.
 ///
-/// That is possible only if none of its locked files was locked, changed, unlinked or moved since. Does nothing if the session has not ended. Only the session's user may do this.
+/// That is possible only if none of its locked files was locked, changed, unlinked or moved since.
+/// Does nothing if the session has not ended. Only the session's user may do this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumeSession {
     /// The session.

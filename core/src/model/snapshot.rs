@@ -3,8 +3,8 @@
 use super::{FileTarget, MirrorChange};
 use crate::id::{CommitNumber, InodeId, SnapshotId};
 use crate::limit::{
-    SCHEDULED_SNAPSHOTS_MAX, SNAPSHOT_NAME_BYTES_MAX, SNAPSHOT_NESTING_MAX, SNAPSHOT_QUOTAS_MAX, SNAPSHOT_ROOTS_MAX,
-    SNAPSHOTS_MAX, USER_SNAPSHOT_ROOTS_MAX, USER_SNAPSHOTS_MAX,
+    SCHEDULED_SNAPSHOTS_MAX, SNAPSHOT_NAME_BYTES_MAX, SNAPSHOT_NESTING_MAX, SNAPSHOT_QUOTAS_MAX,
+    SNAPSHOT_ROOTS_MAX, SNAPSHOTS_MAX, USER_SNAPSHOT_ROOTS_MAX, USER_SNAPSHOTS_MAX,
 };
 use crate::name::FileName;
 use crate::time::{DAY_MS, WallTime};
@@ -171,8 +171,9 @@ pub enum SnapshotRefusal {
     #[error("the directory already has a snapshot with this name")]
     NameTaken,
     #[error(
-        "the name of a snapshot has 1 to {SNAPSHOT_NAME_BYTES_MAX} letters, digits and . _ - :, and begins with a letter or a digit; \
-         names like 2026-12-29_07.00.00 are for schedules, and those like mirror-17 for mirrors"
+        "the name of a snapshot has 1 to {SNAPSHOT_NAME_BYTES_MAX} letters, digits and . _ - :, \
+         and begins with a letter or a digit; names like 2026-12-29_07.00.00 are for schedules, \
+         and those like mirror-17 for mirrors"
     )]
     InvalidName,
     #[error("the snapshot is held; an administrator can release it")]
@@ -186,15 +187,18 @@ pub enum SnapshotRefusal {
     #[error("a schedule can keep at most {SCHEDULED_SNAPSHOTS_MAX} snapshots")]
     ScheduleTooLong,
     #[error(
-        "too many directories have snapshots: {SNAPSHOT_ROOTS_MAX} in all, half of them for users, {USER_SNAPSHOT_ROOTS_MAX} for one user"
+        "too many directories have snapshots: {SNAPSHOT_ROOTS_MAX} in all, half of them for \
+         users, {USER_SNAPSHOT_ROOTS_MAX} for one user"
     )]
     TooManyRoots,
     #[error(
-        "directories with snapshots nest at most {SNAPSHOT_NESTING_MAX} deep, and one level is left to administrators"
+        "directories with snapshots nest at most {SNAPSHOT_NESTING_MAX} deep, and one level is \
+         left to administrators"
     )]
     TooDeep,
     #[error(
-        "the snapshots of this directory and of your other ones keep more than {SNAPSHOT_QUOTAS_MAX} times its quota; delete some"
+        "the snapshots of this directory and of your other ones keep more than \
+         {SNAPSHOT_QUOTAS_MAX} times its quota; delete some"
     )]
     KeepTooMuch,
     #[error("the hard links in the directory have not been checked yet")]
@@ -209,7 +213,9 @@ pub enum SnapshotRefusal {
     DeletedMeanwhile,
     #[error("name the earlier snapshot first")]
     WrongOrder,
-    #[error("only the size of a whole snapshot is known: see `snapshot list`, or run du in a mount")]
+    #[error(
+        "only the size of a whole snapshot is known: see `snapshot list`, or run du in a mount"
+    )]
     NoUsage,
 }
 
@@ -243,8 +249,10 @@ impl SnapshotInfo {
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-:".contains(&byte));
 
         // Names in the formats that schedules and mirrors use are reserved.
-        let is_scheduled = name.replace(|character: char| character.is_ascii_digit(), "0") == "0000-00-00_00.00.00";
-        let is_mirrored = name.strip_prefix("mirror-").is_some_and(|number| number.parse::<u64>().is_ok());
+        let is_scheduled = name.replace(|character: char| character.is_ascii_digit(), "0")
+            == "0000-00-00_00.00.00";
+        let is_mirrored =
+            name.strip_prefix("mirror-").is_some_and(|number| number.parse::<u64>().is_ok());
 
         if is_plain && !is_scheduled && !is_mirrored && name.len() <= SNAPSHOT_NAME_BYTES_MAX {
             Ok(())
@@ -255,7 +263,8 @@ impl SnapshotInfo {
 }
 
 fn utc(time: WallTime) -> OffsetDateTime {
-    OffsetDateTime::from_unix_timestamp((time.0 / 1000).cast_signed()).unwrap_or(OffsetDateTime::UNIX_EPOCH)
+    OffsetDateTime::from_unix_timestamp((time.0 / 1000).cast_signed())
+        .unwrap_or(OffsetDateTime::UNIX_EPOCH)
 }
 
 impl SnapshotTier {
@@ -290,20 +299,28 @@ impl SnapshotSchedule {
     /// Returns the enabled tiers, shortest first, with how many snapshots each keeps.
     pub fn tiers(self) -> impl Iterator<Item = (SnapshotTier, u16)> {
         use SnapshotTier::{Daily, Hourly, Monthly, Weekly};
-        let all = [(Hourly, self.hourly), (Daily, self.daily), (Weekly, self.weekly), (Monthly, self.monthly)];
+        let all = [
+            (Hourly, self.hourly),
+            (Daily, self.daily),
+            (Weekly, self.weekly),
+            (Monthly, self.monthly),
+        ];
         all.into_iter().filter(|(_, count)| *count > 0)
     }
 
     /// Returns the indexes of the scheduled snapshots that no tier keeps.
     ///
-    /// `times` lists the snapshots, oldest first. Only periods that have a snapshot count, so neither an outage nor a clock jump expires snapshots early.
+    /// `times` lists the snapshots, oldest first. Only periods that have a snapshot count, so
+    /// neither an outage nor a clock jump expires snapshots early.
     #[must_use]
     pub fn expired(self, times: &[WallTime]) -> Vec<usize> {
         let mut kept_indexes = BTreeSet::new();
         for (tier, count) in self.tiers() {
-            let is_first_of_period =
-                |index: &usize| *index == 0 || tier.period(times[index - 1]) != tier.period(times[*index]);
-            kept_indexes.extend((0..times.len()).rev().filter(is_first_of_period).take(count.into()));
+            let is_first_of_period = |index: &usize| {
+                *index == 0 || tier.period(times[index - 1]) != tier.period(times[*index])
+            };
+            kept_indexes
+                .extend((0..times.len()).rev().filter(is_first_of_period).take(count.into()));
         }
 
         // An empty schedule deletes nothing.
@@ -316,7 +333,8 @@ impl SnapshotSchedule {
 
 impl fmt::Display for SnapshotSchedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let tiers: Vec<_> = self.tiers().map(|(tier, count)| format!("{count} {tier:?}").to_lowercase()).collect();
+        let tiers: Vec<_> =
+            self.tiers().map(|(tier, count)| format!("{count} {tier:?}").to_lowercase()).collect();
         if tiers.is_empty() { f.pad("none") } else { f.pad(&tiers.join(", ")) }
     }
 }
@@ -325,10 +343,18 @@ impl fmt::Display for SnapshotEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SnapshotEvent::Created(name) => write!(f, "taken the snapshot {name}"),
-            SnapshotEvent::Changed(name, SnapshotAction::Delete) => write!(f, "deleted the snapshot {name}"),
-            SnapshotEvent::Changed(name, SnapshotAction::Hold) => write!(f, "put a hold on the snapshot {name}"),
-            SnapshotEvent::Changed(name, SnapshotAction::Release) => write!(f, "released the snapshot {name}"),
-            SnapshotEvent::Scheduled(schedule) => write!(f, "set the schedule ({schedule}) for the snapshots"),
+            SnapshotEvent::Changed(name, SnapshotAction::Delete) => {
+                write!(f, "deleted the snapshot {name}")
+            }
+            SnapshotEvent::Changed(name, SnapshotAction::Hold) => {
+                write!(f, "put a hold on the snapshot {name}")
+            }
+            SnapshotEvent::Changed(name, SnapshotAction::Release) => {
+                write!(f, "released the snapshot {name}")
+            }
+            SnapshotEvent::Scheduled(schedule) => {
+                write!(f, "set the schedule ({schedule}) for the snapshots")
+            }
             SnapshotEvent::Mirror(change) => change.fmt(f),
         }
     }

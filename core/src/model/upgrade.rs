@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// Raises the cluster's format level.
 ///
-/// Refused unless all nodes support the level, apart from removed ones. Returns false if the cluster already has this level or a higher one.
+/// Refused unless all nodes support the level, apart from removed ones. Returns false if the
+/// cluster already has this level or a higher one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseLevel {
     /// The new level.

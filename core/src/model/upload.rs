@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 /// The intended destination of an upload.
 ///
-/// It selects the replication factor, names the upload in listings, and lets an upload fail early if its commit would be refused. Only the commit decides where the bytes go.
+/// It selects the replication factor, names the upload in listings, and lets an upload fail early
+/// if its commit would be refused. Only the commit decides where the bytes go.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UploadTarget {
     /// A new file, whose name must be free.

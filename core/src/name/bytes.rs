@@ -12,7 +12,9 @@ const ESCAPE_BYTES: usize = 4;
 
 /// An unvalidated name, component, prefix or listing cursor. It need not be UTF-8.
 ///
-/// For display and in JSON, some bytes are escaped as `\xNN`: invalid UTF-8, control characters, and a backslash that would look like the start of an escape. So the text is safe for a terminal, and [`NameBytes::from_escaped`] recovers the bytes.
+/// For display and in JSON, some bytes are escaped as `\xNN`: invalid UTF-8, control characters,
+/// and a backslash that would look like the start of an escape. So the text is safe for a terminal,
+/// and [`NameBytes::from_escaped`] recovers the bytes.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NameBytes(Vec<u8>);
 
@@ -64,7 +66,9 @@ fn escape_at(text: &[u8]) -> Option<u8> {
 
 impl fmt::Display for NameBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let escape = |text: &mut String, bytes: &[u8]| bytes.iter().try_for_each(|byte| write!(text, "\\x{byte:02x}"));
+        let escape = |text: &mut String, bytes: &[u8]| {
+            bytes.iter().try_for_each(|byte| write!(text, "\\x{byte:02x}"))
+        };
         let mut text = String::with_capacity(self.0.len());
 
         for chunk in self.0.utf8_chunks() {
@@ -128,7 +132,11 @@ made_from! {
 
 impl Serialize for NameBytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if serializer.is_human_readable() { serializer.collect_str(self) } else { serializer.serialize_bytes(&self.0) }
+        if serializer.is_human_readable() {
+            serializer.collect_str(self)
+        } else {
+            serializer.serialize_bytes(&self.0)
+        }
     }
 }
 

@@ -57,7 +57,8 @@ fn equal_nodes_are_chosen_equally_often() {
     }
 
     // A node also comes first in a sixth of the placements.
-    let firsts = (0..6_000).filter(|seed| choose(&candidates, 3, 2, &[], *seed).unwrap()[0] == NodeId(4));
+    let firsts =
+        (0..6_000).filter(|seed| choose(&candidates, 3, 2, &[], *seed).unwrap()[0] == NodeId(4));
     assert_about(firsts.count() as u64, 1_000);
 }
 
@@ -74,13 +75,21 @@ fn nodes_with_free_space_and_few_writes_are_chosen_more_often() {
 
 #[test]
 fn a_node_without_a_recent_heartbeat_is_chosen_only_if_others_are_too_few() {
-    let unknown = |node| PlacementCandidate { available_bytes: 0, fresh: false, ..candidate(node, 0) };
+    let unknown =
+        |node| PlacementCandidate { available_bytes: 0, fresh: false, ..candidate(node, 0) };
     let candidates = [unknown(1), candidate(2, 1), unknown(3), candidate(4, 1)];
 
     for seed in 0..100 {
         let nodes = choose(&candidates, 3, 2, &[], seed).unwrap();
-        assert!(nodes[..2].contains(&NodeId(2)) && nodes[..2].contains(&NodeId(4)) && nodes.len() == 3);
-        assert!(choose(&candidates, 2, 2, &[], seed).unwrap().iter().all(|node| [2, 4].contains(&node.0)));
+        assert!(
+            nodes[..2].contains(&NodeId(2)) && nodes[..2].contains(&NodeId(4)) && nodes.len() == 3
+        );
+        assert!(
+            choose(&candidates, 2, 2, &[], seed)
+                .unwrap()
+                .iter()
+                .all(|node| [2, 4].contains(&node.0))
+        );
     }
 }
 
@@ -98,27 +107,45 @@ fn an_excluded_node_is_taken_only_for_the_quorum() {
 
 #[test]
 fn too_few_candidates_are_refused() {
-    assert_eq!(choose(&[candidate(1, 1)], 3, 2, &[], 0), Err(Refusal::TooFewNodes { needed: 2, available: 1 }));
+    assert_eq!(
+        choose(&[candidate(1, 1)], 3, 2, &[], 0),
+        Err(Refusal::TooFewNodes { needed: 2, available: 1 })
+    );
     assert_eq!(choose(&[], 0, 0, &[], 0), Ok(vec![]));
 }
 
 #[test]
 fn a_placement_spans_the_hosts_of_the_quorum_or_is_refused() {
-    let on_host = |node: u64| PlacementCandidate { domains: Domains([0, 0, node.div_ceil(2)]), ..candidate(node, 9) };
+    let on_host = |node: u64| PlacementCandidate {
+        domains: Domains([0, 0, node.div_ceil(2)]),
+        ..candidate(node, 9)
+    };
     let all_nodes = [1, 2, 3, 4].map(on_host);
 
     // Returns the number of chosen nodes, and the number of their hosts.
     let hosts = |candidates: &[PlacementCandidate], hosts: usize, excluded: &[u64], seed| {
-        let goal = PlacementGoal { replication: 3, quorum: WriteQuorum::within(3, [1, 1, hosts]), hosts };
+        let goal =
+            PlacementGoal { replication: 3, quorum: WriteQuorum::within(3, [1, 1, hosts]), hosts };
         let excluded: Vec<_> = excluded.iter().copied().map(NodeId).collect();
         let nodes = super::choose(candidates, goal, &excluded, seed)?;
-        Ok((nodes.len(), nodes.iter().map(|node| node.0.div_ceil(2)).collect::<BTreeSet<_>>().len()))
+        Ok((
+            nodes.len(),
+            nodes.iter().map(|node| node.0.div_ceil(2)).collect::<BTreeSet<_>>().len(),
+        ))
     };
 
     for seed in 0..100 {
         assert_eq!(hosts(&all_nodes, 2, &[], seed), Ok((3, 2)));
-        assert_eq!(hosts(&all_nodes, 2, &[3, 4], seed), Ok((3, 2)), "the quorum needs an excluded node");
-        assert_eq!(hosts(&all_nodes, 3, &[], seed), Ok((2, 2)), "the third copy waits for the third host");
+        assert_eq!(
+            hosts(&all_nodes, 2, &[3, 4], seed),
+            Ok((3, 2)),
+            "the quorum needs an excluded node"
+        );
+        assert_eq!(
+            hosts(&all_nodes, 3, &[], seed),
+            Ok((2, 2)),
+            "the third copy waits for the third host"
+        );
         assert!(matches!(hosts(&all_nodes[..2], 3, &[], seed), Err(Refusal::TooFewDomains(_))));
     }
 }
@@ -193,8 +220,11 @@ proptest! {
 fn a_slow_node_is_chosen_less_often_but_still_sometimes() {
     let slow = PlacementCandidate { slow: true, ..candidate(1, 400) };
     let candidates = [slow, candidate(2, 400), candidate(3, 400), candidate(4, 400)];
-    let times_chosen =
-        |node: u64| (0..4000).filter(|seed| choose(&candidates, 1, 1, &[], *seed).unwrap() == [NodeId(node)]).count();
+    let times_chosen = |node: u64| {
+        (0..4000)
+            .filter(|seed| choose(&candidates, 1, 1, &[], *seed).unwrap() == [NodeId(node)])
+            .count()
+    };
 
     let slow = times_chosen(1);
     let quick = times_chosen(2);

@@ -1,10 +1,12 @@
 //! The leader's list of chunk groups that need repair, most urgent first.
 //!
-//! The backlog contains only ids and numbers. The current state of a group is read again before its repair is planned.
-//! When the backlog is full, a more urgent group replaces the least urgent one, which the next scan finds again. Some slots are reserved for groups with unreadable chunks. They cannot be repaired, but `status` reports them from this list.
+//! The backlog contains only ids and numbers. The current state of a group is read again before its
+//! repair is planned. When the backlog is full, a more urgent group replaces the least urgent one,
+//! which the next scan finds again. Some slots are reserved for groups with unreadable chunks. They
+//! cannot be repaired, but `status` reports them from this list.
 //!
-//! Groups that cannot be repaired now do not delay others: they come last, and a quarter of each selection goes to the
-//! groups that have been due longest.
+//! Groups that cannot be repaired now do not delay others: they come last, and a quarter of each
+//! selection goes to the groups that have been due longest.
 
 use super::plan::WaitReason;
 use super::spread::CONFINED_LIKE_LIVE;
@@ -12,7 +14,8 @@ use super::stripe::{least_limit, live, staying};
 use super::{ChunkFacts, CodingFacts, FileStatus, GroupFacts, GroupId, KnownNodes};
 use crate::erasure::CodingStage;
 use crate::limit::{
-    DEGRADED_BLOBS_MAX, REPAIR_BACKLOG_MAX, REPAIR_BACKLOG_UNREADABLE_MIN, REPAIR_BACKLOG_VERIFIES_MAX,
+    DEGRADED_BLOBS_MAX, REPAIR_BACKLOG_MAX, REPAIR_BACKLOG_UNREADABLE_MIN,
+    REPAIR_BACKLOG_VERIFIES_MAX,
 };
 use crate::wire::metadata::LackingChunks;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +28,8 @@ use std::time::Duration;
 pub struct GroupNeeds {
     /// The lowest number of live replicas among the readable chunks that need new replicas.
     ///
-    /// Absent if there is no such chunk. A chunk that is confined to one host counts as having two replicas.
+    /// Absent if there is no such chunk. A chunk that is confined to one host counts as having two
+    /// replicas.
     pub fewest_live: Option<u32>,
     /// Number of chunks in the group with fewer live replicas than they should have.
     pub chunks_below: u32,
@@ -45,7 +49,8 @@ pub struct GroupNeeds {
     pub removed: bool,
     /// True if a chunk of a deleted or replaced file has no live replica.
     ///
-    /// It is not counted as missing, but the group stays in the backlog, because a node with a replica may return.
+    /// It is not counted as missing, but the group stays in the backlog, because a node with a
+    /// replica may return.
     pub removed_without_copy: bool,
     /// True if some replicas of repaired chunks have not been read back and checked yet.
     ///
@@ -57,7 +62,10 @@ impl GroupNeeds {
     /// Returns true if the group has missing replicas, or replicas to check.
     #[must_use]
     pub fn is_needy(&self) -> bool {
-        self.chunks_below > 0 || self.fewest_live.is_some() || self.unverified || self.removed_without_copy
+        self.chunks_below > 0
+            || self.fewest_live.is_some()
+            || self.unverified
+            || self.removed_without_copy
     }
 
     /// Counts a chunk of `length` bytes that has too few live replicas.
@@ -80,7 +88,8 @@ impl GroupNeeds {
 
     /// Records that a chunk with this many live replicas needs a new one.
     fn lower_fewest_live(&mut self, live_replicas: u32) {
-        self.fewest_live = Some(self.fewest_live.map_or(live_replicas, |fewest| fewest.min(live_replicas)));
+        self.fewest_live =
+            Some(self.fewest_live.map_or(live_replicas, |fewest| fewest.min(live_replicas)));
     }
 
     /// Returns the group's urgency. `stuck` is true if planning found no source or target.
@@ -99,7 +108,8 @@ impl GroupNeeds {
 enum Urgency {
     /// Missing replicas can be made.
     ///
-    /// `live` is the worst chunk's number of live replicas; fewer are more urgent. At the same number, deleted or replaced files come last.
+    /// `live` is the worst chunk's number of live replicas; fewer are more urgent. At the same
+    /// number, deleted or replaced files come last.
     Repairable { live: u32, removed: bool },
     /// No missing replicas can be made, but existing ones must be checked.
     Unverified,
@@ -128,7 +138,8 @@ pub fn assess(group: &GroupFacts, nodes: &KnownNodes) -> GroupNeeds {
         }
 
         if missing_replicas > 0 {
-            // Count no missing replicas for a coded chunk here. `assess_stripes` counts them once for the whole stripe.
+            // Count no missing replicas for a coded chunk here. `assess_stripes` counts them once
+            // for the whole stripe.
             let missing_replicas = if group.is_coded() { 0 } else { missing_replicas };
             needs.add_degraded_chunk(chunk.length, live_replicas, missing_replicas);
         }
@@ -152,14 +163,18 @@ fn assess_replicas(
     if chunk.is_confined(group.replication, nodes) {
         needs.chunks_confined += 1;
         needs.lower_fewest_live(CONFINED_LIKE_LIVE);
-    } else if live_replicas > 0 && chunk.count(|copy| copy.stays(nodes)) < u32::from(group.replication) {
+    } else if live_replicas > 0
+        && chunk.count(|copy| copy.stays(nodes)) < u32::from(group.replication)
+    {
         needs.lower_fewest_live(live_replicas);
     }
 
     // Once one live replica of a visible chunk is verified, verify the others too.
     let live_copies = || chunk.copies.iter().filter(|copy| copy.is_live(nodes));
-    let is_partly_verified = live_copies().any(|copy| copy.verified) && live_copies().any(|copy| !copy.verified);
-    needs.unverified |= group.purpose == FileStatus::Visible && group.coding().is_none() && is_partly_verified;
+    let is_partly_verified =
+        live_copies().any(|copy| copy.verified) && live_copies().any(|copy| !copy.verified);
+    needs.unverified |=
+        group.purpose == FileStatus::Visible && group.coding().is_none() && is_partly_verified;
 
     // Replicas must also be verified before a surplus one is deleted.
     needs.unverified |= group.has_surplus(chunk, nodes);
@@ -257,7 +272,8 @@ impl BacklogEntry {
 
     /// Returns true if the repair can be planned now.
     ///
-    /// A group that waits for busy nodes is always due. Otherwise less urgent groups would get the nodes as soon as they have finished a copy.
+    /// A group that waits for busy nodes is always due. Otherwise less urgent groups would get the
+    /// nodes as soon as they have finished a copy.
     fn is_due(&self, now: Duration) -> bool {
         self.due <= now || self.waits.is_some_and(|(reason, _)| reason.is_busy())
     }
@@ -278,8 +294,14 @@ impl RepairBacklog {
 
     /// Adds a group to the backlog, or updates its needs.
     ///
-    /// Returns when the group was first found to need repair. Returns `None` if the group is not in the backlog afterwards, because it needs nothing or the backlog is full.
-    pub fn note(&mut self, group: &GroupFacts, needs: GroupNeeds, now: Duration) -> Option<Duration> {
+    /// Returns when the group was first found to need repair. Returns `None` if the group is not in
+    /// the backlog afterwards, because it needs nothing or the backlog is full.
+    pub fn note(
+        &mut self,
+        group: &GroupFacts,
+        needs: GroupNeeds,
+        now: Duration,
+    ) -> Option<Duration> {
         let id = (group.blob, group.group);
         let old_entry = self.take(id);
         if !needs.is_needy() {
@@ -301,9 +323,10 @@ impl RepairBacklog {
 
     /// Returns true if a new group fits, after evicting a less urgent one if necessary.
     fn make_space_for(&mut self, newcomer: &BacklogEntry) -> bool {
-        let has_reserved_slot = newcomer.is_unreadable() && self.unreadable < REPAIR_BACKLOG_UNREADABLE_MIN;
-        let exceeds_verify_limit =
-            newcomer.rank() == Urgency::Unverified && self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX;
+        let has_reserved_slot =
+            newcomer.is_unreadable() && self.unreadable < REPAIR_BACKLOG_UNREADABLE_MIN;
+        let exceeds_verify_limit = newcomer.rank() == Urgency::Unverified
+            && self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX;
         if exceeds_verify_limit && !has_reserved_slot {
             return false;
         }
@@ -312,9 +335,12 @@ impl RepairBacklog {
         }
 
         // Evict the least urgent group that does not occupy a reserved slot.
-        let is_protected =
-            |id: &GroupId| self.unreadable <= REPAIR_BACKLOG_UNREADABLE_MIN && self.groups[id].is_unreadable();
-        let Some(&(victim_rank, victim)) = self.ranks.iter().rev().find(|(_, id)| !is_protected(id)) else {
+        let is_protected = |id: &GroupId| {
+            self.unreadable <= REPAIR_BACKLOG_UNREADABLE_MIN && self.groups[id].is_unreadable()
+        };
+        let Some(&(victim_rank, victim)) =
+            self.ranks.iter().rev().find(|(_, id)| !is_protected(id))
+        else {
             return false;
         };
         let is_more_urgent = newcomer.rank() < victim_rank;
@@ -359,7 +385,8 @@ impl RepairBacklog {
     #[must_use]
     pub fn due(&self, now: Duration, limit: usize) -> Vec<GroupId> {
         let due_entry = |id: &GroupId| self.groups.get(id).filter(|entry| entry.is_due(now));
-        let mut by_urgency = self.ranks.iter().map(|(_, id)| *id).filter(|id| due_entry(id).is_some());
+        let mut by_urgency =
+            self.ranks.iter().map(|(_, id)| *id).filter(|id| due_entry(id).is_some());
         let mut ids: Vec<GroupId> = by_urgency.by_ref().take(limit - limit / 4).collect();
 
         let mut others: Vec<GroupId> = by_urgency.collect();
@@ -386,7 +413,8 @@ impl RepairBacklog {
 
     /// Makes the repair of all groups due now.
     ///
-    /// Call this when a storage node has joined, restarted or changed its health, because repairs that were impossible may now be possible.
+    /// Call this when a storage node has joined, restarted or changed its health, because repairs
+    /// that were impossible may now be possible.
     pub fn hurry_all(&mut self, now: Duration) {
         let ids: Vec<GroupId> = self.groups.keys().copied().collect();
         for id in ids {
@@ -428,7 +456,8 @@ impl RepairBacklog {
 
         blobs.sort_by_cached_key(|blob| (blob.is_removed, blob.lacking.fewest_live()));
         let more = blobs.len() > DEGRADED_BLOBS_MAX || self.is_full();
-        let blobs = blobs.into_iter().take(DEGRADED_BLOBS_MAX).map(|blob| (blob.first_group, blob.lacking));
+        let blobs =
+            blobs.into_iter().take(DEGRADED_BLOBS_MAX).map(|blob| (blob.first_group, blob.lacking));
         DegradedBlobs { blobs: blobs.collect(), more }
     }
 
@@ -450,7 +479,8 @@ impl RepairBacklog {
     /// Returns true if repair work is queueing up, so that rebalancing should wait.
     #[must_use]
     pub fn is_busy(&self) -> bool {
-        self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX / 2 || self.waits().into_keys().any(WaitReason::is_busy)
+        self.unverified >= REPAIR_BACKLOG_VERIFIES_MAX / 2
+            || self.waits().into_keys().any(WaitReason::is_busy)
     }
 
     /// Returns when a group was first found to need repair, if it is in the backlog.

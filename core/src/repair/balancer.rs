@@ -1,7 +1,9 @@
-//! Moves replicas to better failure domains and to emptier nodes, and chooses surplus replicas to delete.
+//! Moves replicas to better failure domains and to emptier nodes, and chooses surplus replicas to
+//! delete.
 //!
-//! A move has two independent steps. First the chunk gets an extra replica. Then, once all its replicas are verified, one of them is
-//! deleted. The second step needs no state from the first, so a new leader finishes the moves of the previous one.
+//! A move has two independent steps. First the chunk gets an extra replica. Then, once all its
+//! replicas are verified, one of them is deleted. The second step needs no state from the first, so
+//! a new leader finishes the moves of the previous one.
 //!
 //! A *wave* is the set of moves that are planned from one measurement of the nodes' disk usage.
 
@@ -10,8 +12,8 @@ use super::plan::{Destination, choose_source, has_capacity, order_copy};
 use super::stripe::{StripeFacts, in_service, least_limit, strictest_limit};
 use super::stripe_plan::is_newly_coded;
 use super::{
-    ChunkFacts, ClusterView, FileStatus, GroupFacts, GroupScan, KnownNodes, OrderLeases, ScanCursor, ScanRange,
-    WaitReason,
+    ChunkFacts, ClusterView, FileStatus, GroupFacts, GroupScan, KnownNodes, OrderLeases,
+    ScanCursor, ScanRange, WaitReason,
 };
 use crate::erasure::{CodingStage, Holder};
 use crate::id::{ChunkId, NodeId};
@@ -26,7 +28,8 @@ use std::time::Duration;
 
 /// Maximum number of moves in one wave.
 const WAVE_MOVES_MAX: usize = 16_384;
-/// How long it takes until heartbeats reflect a finished move. This includes the pause between two scans.
+/// How long it takes until heartbeats reflect a finished move. This includes the pause between two
+/// scans.
 const SETTLE: Duration = Duration::from_secs(20);
 /// A wave ends at most this long after its last order, even if some of its moves are unfinished.
 const SETTLE_MAX: Duration = Duration::from_secs(30 * 60);
@@ -36,7 +39,8 @@ const SEARCH_PAUSE: Duration = Duration::from_secs(60);
 const PAUSE_SHARE: u32 = 9;
 /// Maximum number of pages of groups that are searched between two observations of the nodes.
 const PAGES_MAX: u32 = 16;
-/// How long a node can save up unused budget. Orders arrive in bursts, because they travel with heartbeat replies.
+/// How long a node can save up unused budget. Orders arrive in bursts, because they travel with
+/// heartbeat replies.
 const BURST_MS: i128 = 3_000;
 
 /// What rebalancing is doing.
@@ -148,7 +152,8 @@ pub struct Balancer {
     budgets: BTreeMap<NodeId, i128>,
     moving_since: Option<RebalanceStart>,
     observed_at: Duration,
-    /// The replicas that each node should delete. They are sent with the reply to its next heartbeat.
+    /// The replicas that each node should delete. They are sent with the reply to its next
+    /// heartbeat.
     surplus: BTreeMap<NodeId, BTreeSet<InventoryRecord>>,
     /// The nodes that are deleting replicas, and when they should be done.
     deleting: BTreeMap<NodeId, Duration>,
@@ -159,10 +164,20 @@ pub struct Balancer {
 
 impl Balancer {
     /// Updates budgets, wave and search from the nodes' state. Call this about once per second.
-    pub fn observe(&mut self, nodes: &KnownNodes, settings: &ClusterSettings, leases: &OrderLeases, now: Duration) {
+    pub fn observe(
+        &mut self,
+        nodes: &KnownNodes,
+        settings: &ClusterSettings,
+        leases: &OrderLeases,
+        now: Duration,
+    ) {
         let nodes_in_service = || nodes.iter().filter(|(_, facts)| facts.is_in_service());
         let serving: Vec<_> = nodes_in_service()
-            .map(|(node, facts)| ServingNode { id: *node, domains: facts.domains, takes_moves: facts.takes_moves() })
+            .map(|(node, facts)| ServingNode {
+                id: *node,
+                domains: facts.domains,
+                takes_moves: facts.takes_moves(),
+            })
             .collect();
         if serving != self.serving || *settings != self.settings {
             self.serving = serving;
@@ -178,7 +193,8 @@ impl Balancer {
         let bytes_per_s = i128::from(settings.rebalance_mib_per_s) << 20;
         let elapsed_ms = now.saturating_sub(self.observed_at).as_millis().cast_signed();
         let budget_max = bytes_per_s * BURST_MS / 1000;
-        let refill = |node: &NodeId| self.budgets.get(node).unwrap_or(&0) + bytes_per_s * elapsed_ms / 1000;
+        let refill =
+            |node: &NodeId| self.budgets.get(node).unwrap_or(&0) + bytes_per_s * elapsed_ms / 1000;
         self.budgets = nodes.keys().map(|node| (*node, refill(node).min(budget_max))).collect();
         self.observed_at = now;
         self.pages_left = PAGES_MAX;
@@ -211,14 +227,18 @@ impl Balancer {
     fn may_need_moves(&self) -> bool {
         // Placement matters only if there are several domains of a kind, and some nodes share one.
         let domains: Vec<Domains> = self.serving.iter().map(|node| node.domains).collect();
-        let can_be_misplaced = Domains::count(&domains).iter().any(|count| (2..domains.len()).contains(count));
+        let can_be_misplaced =
+            Domains::count(&domains).iter().any(|count| (2..domains.len()).contains(count));
 
         let fills = || self.fills.values().copied();
         let min_bytes = self.settings.rebalance_min_mib << 20;
-        let emptiest =
-            fills().min_by_key(|fill| Fill { used: fill.used.saturating_add(min_bytes), ..*fill }.fraction());
+        let emptiest = fills().min_by_key(|fill| {
+            Fill { used: fill.used.saturating_add(min_bytes), ..*fill }.fraction()
+        });
 
-        can_be_misplaced || emptiest.is_some_and(|emptiest| fills().any(|fill| fill.can_give(emptiest, min_bytes)))
+        can_be_misplaced
+            || emptiest
+                .is_some_and(|emptiest| fills().any(|fill| fill.can_give(emptiest, min_bytes)))
     }
 
     /// Returns the groups to read for [`Balancer::plan`], or `None` if no page is due.
@@ -243,7 +263,8 @@ impl Balancer {
 
     /// Plans moves for one page of groups, and returns each order with the node that executes it.
     ///
-    /// The search then continues at `next`. If some moves have to wait, it reads the same page again.
+    /// The search then continues at `next`. If some moves have to wait, it reads the same page
+    /// again.
     pub fn plan(
         &mut self,
         groups: &[GroupFacts],
@@ -255,8 +276,13 @@ impl Balancer {
 
         let mut orders = Vec::new();
         let mut must_wait = false;
-        for group in groups.iter().filter(|group| group.purpose != FileStatus::Gone && !group.group.is_parity()) {
-            if let Some(facts) = group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving) {
+        for group in groups
+            .iter()
+            .filter(|group| group.purpose != FileStatus::Gone && !group.group.is_parity())
+        {
+            if let Some(facts) =
+                group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving)
+            {
                 if !group.is_coded() {
                     continue;
                 }
@@ -269,11 +295,18 @@ impl Balancer {
                 continue;
             }
 
-            // Most chunks of a group are on the same nodes. If one cannot move, skip the following ones with the same replicas.
+            // Most chunks of a group are on the same nodes. If one cannot move, skip the following
+            // ones with the same replicas.
             let mut unmovable_replicas = None;
-            // Also move misplaced chunks of open uploads, whose commit may be waiting for a replica in another failure domain.
-            for chunk in group.chunks.iter().filter(|chunk| group.is_stored() || chunk.is_misplaced(view.nodes)) {
-                if unmovable_replicas == Some(&chunk.copies) || self.wave.contains_key(&chunk.chunk) {
+            // Also move misplaced chunks of open uploads, whose commit may be waiting for a replica
+            // in another failure domain.
+            for chunk in group
+                .chunks
+                .iter()
+                .filter(|chunk| group.is_stored() || chunk.is_misplaced(view.nodes))
+            {
+                if unmovable_replicas == Some(&chunk.copies) || self.wave.contains_key(&chunk.chunk)
+                {
                     continue;
                 }
                 match self.plan_move(chunk, group.replication, view, leases) {
@@ -303,10 +336,12 @@ impl Balancer {
             self.search = Some(Search { after: next, ..search });
         } else if !search.is_stale {
             // The search found nothing to move.
-            self.next_search = now + SEARCH_PAUSE.max(now.saturating_sub(search.began) * PAUSE_SHARE);
+            self.next_search =
+                now + SEARCH_PAUSE.max(now.saturating_sub(search.began) * PAUSE_SHARE);
             self.moving_since = None;
         } else if self.wave.is_empty() {
-            // Repeat a stale search at once. If a wave is in progress, `observe` repeats it after the wave.
+            // Repeat a stale search at once. If a wave is in progress, `observe` repeats it after
+            // the wave.
             self.search = Some(Search { began: now, ..Search::default() });
         }
     }
@@ -321,7 +356,8 @@ impl Balancer {
     ) -> Result<(NodeId, OrderTask), WaitReason> {
         self.check_may_move(chunk, replication, view, leases)?;
 
-        let is_safe = |before: &[Domains], after: &[Domains]| keeps_spread(replication, before, after);
+        let is_safe =
+            |before: &[Domains], after: &[Domains]| keeps_spread(replication, before, after);
         let best = self.best_move(std::slice::from_ref(chunk), &is_safe, view, leases);
         self.order_move(best.ok_or(WaitReason::NoTarget)?, view, leases)
     }
@@ -344,10 +380,12 @@ impl Balancer {
 
         let least = least_limit(view.nodes);
         let strictest = strictest_limit(view.nodes);
-        // Also reject a move that is worse by the strictest limit. Deletion applies that limit, so it would remove the new replica, and the move would repeat forever.
+        // Also reject a move that is worse by the strictest limit. Deletion applies that limit, so
+        // it would remove the new replica, and the move would repeat forever.
         let is_safe = |before: &[Domains], after: &[Domains]| {
             least.shards_on(after.iter().copied()) == after.len()
-                && strictest.shards_on(after.iter().copied()) >= strictest.shards_on(before.iter().copied())
+                && strictest.shards_on(after.iter().copied())
+                    >= strictest.shards_on(before.iter().copied())
         };
 
         let best = self.best_move(&stripe.shards, &is_safe, view, leases);
@@ -378,19 +416,23 @@ impl Balancer {
         view: &ClusterView<'_>,
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
-        // Count the target's workload twice, to reserve half of its limit for repair. Also wait while the target is deleting, because
-        // the leader does not permit deletions on a node that receives replicas.
+        // Count the target's workload twice, to reserve half of its limit for repair. Also wait
+        // while the target is deleting, because the leader does not permit deletions on a node that
+        // receives replicas.
         let workload = leases.busy(to);
-        let is_below_limit = has_capacity(2 * workload.takes, 2 * workload.taken_bytes, chunk.length);
+        let is_below_limit =
+            has_capacity(2 * workload.takes, 2 * workload.taken_bytes, chunk.length);
         if !is_below_limit || self.deleting.contains_key(&to) || !self.has_budget(to) {
             return Err(WaitReason::TargetsBusy);
         }
 
-        // Check that some node can send the chunk at all. Then choose among the holders that have budget left.
+        // Check that some node can send the chunk at all. Then choose among the holders that have
+        // budget left.
         choose_source(chunk, view, leases)?;
-        let copies = chunk.copies.iter().copied().filter(|copy| self.has_budget(copy.node)).collect();
-        let sender =
-            choose_source(&ChunkFacts { copies, ..*chunk }, view, leases).map_err(|_| WaitReason::SourcesBusy)?;
+        let copies =
+            chunk.copies.iter().copied().filter(|copy| self.has_budget(copy.node)).collect();
+        let sender = choose_source(&ChunkFacts { copies, ..*chunk }, view, leases)
+            .map_err(|_| WaitReason::SourcesBusy)?;
         let destination = Destination { target: to, replaces: None, reason };
         let order = order_copy(chunk, chunk.live(view.nodes), sender, destination, view, leases)?;
 
@@ -404,7 +446,8 @@ impl Balancer {
             *self.budgets.entry(node).or_default() -= i128::from(bytes);
         }
 
-        self.moving_since.get_or_insert(RebalanceStart { time: view.now, ordered_bytes: self.ordered.bytes });
+        self.moving_since
+            .get_or_insert(RebalanceStart { time: view.now, ordered_bytes: self.ordered.bytes });
         self.last_move = view.now;
         self.ordered.moves += 1;
         self.ordered.bytes += u64::from(chunk.length);
@@ -413,7 +456,8 @@ impl Balancer {
 
     /// Chooses which replica of these chunks should move, and where.
     ///
-    /// `is_safe` can veto a move. It receives the domains of all replicas before and after the move.
+    /// `is_safe` can veto a move. It receives the domains of all replicas before and after the
+    /// move.
     fn best_move<'c>(
         &self,
         chunks: &'c [ChunkFacts],
@@ -434,12 +478,15 @@ impl Balancer {
         let moves = holders.iter().enumerate().filter_map(|(index, from)| {
             let others = location::others(&domains, index);
             let holder_fill = *self.fills.get(from)?;
-            let target = targets.iter().min_by_key(|target| (target.domains.overlap(&others), target.fraction))?;
+            let target = targets
+                .iter()
+                .min_by_key(|target| (target.domains.overlap(&others), target.fraction))?;
 
             let old_overlap = domains[index].overlap(&others);
             let new_overlap = target.domains.overlap(&others);
             let improves_spread = new_overlap < old_overlap;
-            let improves_balance = new_overlap == old_overlap && holder_fill.can_give(target.fill, min_bytes);
+            let improves_balance =
+                new_overlap == old_overlap && holder_fill.can_give(target.fill, min_bytes);
             if !improves_spread && !improves_balance {
                 return None;
             }
@@ -467,14 +514,21 @@ impl Balancer {
     ) -> Vec<MoveTarget> {
         let unfit_nodes: Vec<NodeId> =
             chunks.iter().flat_map(|chunk| leases.unfit_targets(chunk.chunk, view.now)).collect();
-        let is_eligible = |node: NodeId| chunks.iter().all(|chunk| !chunk.is_on(node)) && !unfit_nodes.contains(&node);
+        let is_eligible = |node: NodeId| {
+            chunks.iter().all(|chunk| !chunk.is_on(node)) && !unfit_nodes.contains(&node)
+        };
 
         let mut targets = Vec::new();
         for node in self.serving.iter().filter(|node| node.takes_moves && is_eligible(node.id)) {
             if let Some(&fill) = self.fills.get(&node.id)
                 && fill.capacity.saturating_sub(fill.used) >= bytes
             {
-                targets.push(MoveTarget { node: node.id, domains: node.domains, fill, fraction: fill.fraction() });
+                targets.push(MoveTarget {
+                    node: node.id,
+                    domains: node.domains,
+                    fill,
+                    fraction: fill.fraction(),
+                });
             }
         }
         targets
@@ -482,8 +536,9 @@ impl Balancer {
 
     /// Chooses which replicas to delete from the chunks that have too many.
     ///
-    /// All replicas of a chunk must be verified first. Unreachable replicas are deleted first, then the replicas that share the most
-    /// failure domains with others, then the ones on the fullest nodes. A replica that the spread over failure domains needs is never chosen.
+    /// All replicas of a chunk must be verified first. Unreachable replicas are deleted first, then
+    /// the replicas that share the most failure domains with others, then the ones on the fullest
+    /// nodes. A replica that the spread over failure domains needs is never chosen.
     pub fn choose_surplus(&mut self, group: &GroupFacts, view: &ClusterView<'_>) {
         if let Some(facts) = group.coding() {
             for stripe in &facts.stripes {
@@ -505,9 +560,14 @@ impl Balancer {
                 let domains: Vec<Domains> = holders.iter().map(|(_, node)| node.domains).collect();
                 // Sort the most dispensable replica to the end.
                 holders.sort_by_key(|(copy, node)| {
-                    let index = domains.iter().position(|domains| *domains == node.domains).unwrap_or(0);
+                    let index =
+                        domains.iter().position(|domains| *domains == node.domains).unwrap_or(0);
                     (
-                        keeps_spread(group.replication, &domains, &location::others(&domains, index)),
+                        keeps_spread(
+                            group.replication,
+                            &domains,
+                            &location::others(&domains, index),
+                        ),
                         !node.is_reachable,
                         node.domains.overlap(&domains),
                         moved_from == Some(copy.node),
@@ -522,7 +582,8 @@ impl Balancer {
 
     /// Chooses which replicas of a stripe to delete.
     ///
-    /// A coded stripe keeps one replica of each shard. A stripe that returns to replication drops its parity once its data is fully replicated.
+    /// A coded stripe keeps one replica of each shard. A stripe that returns to replication drops
+    /// its parity once its data is fully replicated.
     fn choose_surplus_shards(
         &mut self,
         stripe: &StripeFacts,
@@ -531,7 +592,9 @@ impl Balancer {
         view: &ClusterView<'_>,
     ) {
         match stage {
-            CodingStage::Leaving if stripe.has_copies(replication, view.nodes, |copy| copy.verified) => {
+            CodingStage::Leaving
+                if stripe.has_copies(replication, view.nodes, |copy| copy.verified) =>
+            {
                 for shard in stripe.shards.iter().filter(|shard| shard.is_parity()) {
                     for (copy, _) in shard.in_service(view.nodes) {
                         self.list_surplus(shard, copy.node, view);
@@ -546,7 +609,9 @@ impl Balancer {
 
                 let Some(holders) = self.holders_to_keep(stripe, view) else { return };
                 for (shard, holder) in stripe.shards.iter().zip(holders) {
-                    for (copy, _) in shard.in_service(view.nodes).filter(|(copy, _)| copy.node != holder.node) {
+                    for (copy, _) in
+                        shard.in_service(view.nodes).filter(|(copy, _)| copy.node != holder.node)
+                    {
                         self.list_surplus(shard, copy.node, view);
                     }
                 }
@@ -562,14 +627,23 @@ impl Balancer {
             return None;
         }
 
-        // Sort each shard's holders by preference. Avoid the domains of the shards that have only one holder.
-        let fixed_domains: Vec<Domains> =
-            holders.iter().filter(|candidates| candidates.len() == 1).map(|candidates| candidates[0].domains).collect();
+        // Sort each shard's holders by preference. Avoid the domains of the shards that have only
+        // one holder.
+        let fixed_domains: Vec<Domains> = holders
+            .iter()
+            .filter(|candidates| candidates.len() == 1)
+            .map(|candidates| candidates[0].domains)
+            .collect();
         for (candidates, shard) in holders.iter_mut().zip(&stripe.shards) {
             candidates.sort_by_key(|holder| {
                 let node = &view.nodes[&holder.node];
                 let is_moved = self.wave.get(&shard.chunk) == Some(&holder.node);
-                (!node.is_reachable, holder.domains.overlap(&fixed_domains), is_moved, Fill::of(node).fraction())
+                (
+                    !node.is_reachable,
+                    holder.domains.overlap(&fixed_domains),
+                    is_moved,
+                    Fill::of(node).fraction(),
+                )
             });
         }
 
@@ -588,7 +662,8 @@ impl Balancer {
 
     /// Charges a conversion of `bytes` bytes to a node's budget. Returns false if it has to wait.
     ///
-    /// Conversions also wait while any node is deleting, because the leader does not permit deletions on a node that receives replicas.
+    /// Conversions also wait while any node is deleting, because the leader does not permit
+    /// deletions on a node that receives replicas.
     pub(super) fn spend(&mut self, node: NodeId, bytes: u64) -> bool {
         if !self.has_budget(node) || !self.deleting.is_empty() {
             return false;
@@ -613,14 +688,22 @@ impl Balancer {
         let start = self.moving_since?;
 
         // Add up how many bytes each node is below the average fill.
-        let total = |field: fn(&Fill) -> u64| self.fills.values().map(|fill| field(fill) as f64).sum::<f64>();
+        let total = |field: fn(&Fill) -> u64| {
+            self.fills.values().map(|fill| field(fill) as f64).sum::<f64>()
+        };
         let average = total(|fill| fill.used) / total(|fill| fill.capacity);
-        let deficits = || self.fills.values().map(|fill| (average * fill.capacity as f64 - fill.used as f64).max(0.0));
+        let deficits = || {
+            self.fills
+                .values()
+                .map(|fill| (average * fill.capacity as f64 - fill.used as f64).max(0.0))
+        };
         let bytes: f64 = deficits().sum();
 
         let moved_bytes = self.ordered.bytes - start.ordered_bytes;
-        let seconds_at_pace = bytes * now.saturating_sub(start.time).as_secs_f64() / moved_bytes as f64;
-        let seconds_at_budget = deficits().fold(0.0, f64::max) / (self.settings.rebalance_mib_per_s << 20) as f64;
+        let seconds_at_pace =
+            bytes * now.saturating_sub(start.time).as_secs_f64() / moved_bytes as f64;
+        let seconds_at_budget =
+            deficits().fold(0.0, f64::max) / (self.settings.rebalance_mib_per_s << 20) as f64;
         let time = Duration::try_from_secs_f64(seconds_at_pace.max(seconds_at_budget)).ok()?;
 
         (bytes >= 1.0).then_some(BalanceLeft { bytes: bytes as u64, time })

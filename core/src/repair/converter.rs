@@ -1,19 +1,22 @@
 //! Converts groups between replication and erasure coding. See ADR 0065.
 //!
-//! The converter decides when a group gets parity, when its extra replicas may be deleted, and when it returns to full replication.
+//! The converter decides when a group gets parity, when its extra replicas may be deleted, and when
+//! it returns to full replication.
 //!
-//! It searches all groups for candidates, and starts each conversion within the rebalancing budget. From then on, the group is in the
-//! repair index, and [`plan`](super::plan()) distributes its shards. So a new leader finishes the conversions of the previous one.
+//! It searches all groups for candidates, and starts each conversion within the rebalancing budget.
+//! From then on, the group is in the repair index, and [`plan`](super::plan()) distributes its
+//! shards. So a new leader finishes the conversions of the previous one.
 
 use super::stripe::{StripeFacts, least_limit, strictest_limit, with_space};
 use super::stripe_plan::sources;
 use super::{
-    Balancer, ClusterView, CodingFacts, FileStatus, GroupFacts, GroupId, GroupScan, KnownNodes, OrderLeases,
-    ParityFacts, ScanCursor, ScanRange,
+    Balancer, ClusterView, CodingFacts, FileStatus, GroupFacts, GroupId, GroupScan, KnownNodes,
+    OrderLeases, ParityFacts, ScanCursor, ScanRange,
 };
 use crate::checksum::Digest;
 use crate::erasure::{
-    CodingObstacle, CodingStage, CodingTotals, GroupShape, SHARDS, SpreadShortage, Stripe, parity_epoch,
+    CodingObstacle, CodingStage, CodingTotals, GroupShape, SHARDS, SpreadShortage, Stripe,
+    parity_epoch,
 };
 use crate::health::Problem;
 use crate::id::{BlobNumber, ChunkId, Epoch, NodeId};
@@ -39,9 +42,11 @@ const MARKS_PER_AGE: u64 = 64;
 const MARK_INTERVAL_MS_MIN: u64 = 1000;
 /// Maximum time between two marks.
 const MARK_INTERVAL_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-/// Maximum number of steps that wait to be logged. Further steps are dropped, and a later scan finds them again.
+/// Maximum number of steps that wait to be logged. Further steps are dropped, and a later scan
+/// finds them again.
 const STEPS_MAX: usize = 16 * CODING_STEPS_MAX;
-/// How long a node is reported as a problem after it computed a shard differently from another node.
+/// How long a node is reported as a problem after it computed a shard differently from another
+/// node.
 const DISPUTE_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The state of erasure coding in the metadata at one moment.
@@ -76,7 +81,8 @@ struct Search {
 pub struct Converter {
     settings: ClusterSettings,
     latest: CodingProgress,
-    /// Samples of earlier states, oldest first. They show how old a blob is, and which parity a backup contains.
+    /// Samples of earlier states, oldest first. They show how old a blob is, and which parity a
+    /// backup contains.
     marks: VecDeque<CodingProgress>,
     /// All parity with an epoch below this one is recorded in a metadata backup.
     backed_up_before: Option<Epoch>,
@@ -92,7 +98,8 @@ pub struct Converter {
     pages_left: u32,
     /// The steps that wait to be logged.
     steps: BTreeMap<GroupId, CodingStep>,
-    /// The nodes that disagreed about the bytes of a shard, each with the time of its latest dispute.
+    /// The nodes that disagreed about the bytes of a shard, each with the time of its latest
+    /// dispute.
     disputants: BTreeMap<NodeId, Duration>,
     /// The disputed groups whose encoders [`Converter::review`] has not looked up yet.
     disputed: BTreeSet<GroupId>,
@@ -103,7 +110,13 @@ impl Converter {
     /// Records the state of the nodes. Call this about once per second.
     ///
     /// `backed_up` is the index of the last log entry that a metadata backup contains.
-    pub fn observe(&mut self, nodes: &KnownNodes, settings: &ClusterSettings, backed_up: Option<u64>, now: Duration) {
+    pub fn observe(
+        &mut self,
+        nodes: &KnownNodes,
+        settings: &ClusterSettings,
+        backed_up: Option<u64>,
+        now: Duration,
+    ) {
         if *settings != self.settings {
             self.settings = settings.clone();
             self.search = None;
@@ -115,9 +128,11 @@ impl Converter {
         self.backed_up_before = self.backed_up_before.max(backup_epoch);
 
         if settings.is_coding() {
-            let domains: Vec<_> = nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains).collect();
+            let domains: Vec<_> =
+                nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains).collect();
             self.has_disks = SpreadShortage::of(&domains).is_none();
-            self.has_space = self.has_disks && least_limit(nodes).shards_on(with_space(nodes)) == SHARDS;
+            self.has_space =
+                self.has_disks && least_limit(nodes).shards_on(with_space(nodes)) == SHARDS;
         }
 
         self.pages_left = PAGES_MAX;
@@ -125,7 +140,11 @@ impl Converter {
         self.disputants.retain(|_, time| now < *time + DISPUTE_KEPT);
 
         // With erasure coding off, the remaining work is to convert coded groups back.
-        let has_work = if settings.is_coding() { self.may_begin() } else { self.latest.totals.coded_bytes > 0 };
+        let has_work = if settings.is_coding() {
+            self.may_begin()
+        } else {
+            self.latest.totals.coded_bytes > 0
+        };
         if !has_work || settings.rebalance_mib_per_s == 0 {
             self.search = None;
         } else if self.search.is_none() && now >= self.next_search {
@@ -135,8 +154,8 @@ impl Converter {
 
     /// Records the latest state of the metadata.
     pub fn note(&mut self, state: CodingProgress) {
-        let interval_ms =
-            (self.settings.erasure_after_ms / MARKS_PER_AGE).clamp(MARK_INTERVAL_MS_MIN, MARK_INTERVAL_MS_MAX);
+        let interval_ms = (self.settings.erasure_after_ms / MARKS_PER_AGE)
+            .clamp(MARK_INTERVAL_MS_MIN, MARK_INTERVAL_MS_MAX);
         if self.marks.back().is_none_or(|last| state.time.0 >= last.time.0 + interval_ms) {
             self.marks.push_back(state);
             self.marks.drain(..self.marks.len().saturating_sub(MARKS_MAX));
@@ -159,7 +178,9 @@ impl Converter {
     /// Returns true if new parity is waiting for a metadata backup, which should then run sooner.
     #[must_use]
     pub fn awaits_backup(&self) -> bool {
-        self.latest.may_code && self.latest.totals.building_bytes > 0 && self.newest_parity >= self.backed_up_before
+        self.latest.may_code
+            && self.latest.totals.building_bytes > 0
+            && self.newest_parity >= self.backed_up_before
     }
 
     /// Returns the problems to report: the first obstacle to conversion, and disputed parity.
@@ -207,7 +228,8 @@ impl Converter {
 
     /// Starts converting one page of groups, and returns each order with the node that executes it.
     ///
-    /// The search then continues at `next`. If some groups have to wait, it reads the same page again.
+    /// The search then continues at `next`. If some groups have to wait, it reads the same page
+    /// again.
     pub fn plan(
         &mut self,
         groups: &[GroupFacts],
@@ -218,9 +240,13 @@ impl Converter {
     ) -> Vec<(NodeId, OrderTask)> {
         let Some(mut search) = self.search.take() else { return Vec::new() };
 
-        // Only blobs older than `erasure_after_ms` are encoded. Blob numbers grow over time, so a mark of that age gives the boundary.
-        let is_old = |mark: &&CodingProgress| view.time.0.saturating_sub(mark.time.0) >= self.settings.erasure_after_ms;
-        let first_young_blob = self.marks.iter().chain([&self.latest]).rfind(is_old).map(|mark| mark.next_blob);
+        // Only blobs older than `erasure_after_ms` are encoded. Blob numbers grow over time, so a
+        // mark of that age gives the boundary.
+        let is_old = |mark: &&CodingProgress| {
+            view.time.0.saturating_sub(mark.time.0) >= self.settings.erasure_after_ms
+        };
+        let first_young_blob =
+            self.marks.iter().chain([&self.latest]).rfind(is_old).map(|mark| mark.next_blob);
 
         let mut orders = Vec::new();
         let mut must_wait = false;
@@ -232,7 +258,9 @@ impl Converter {
 
             match &group.parity {
                 ParityFacts::Possible(shape)
-                    if self.may_begin() && Some(group.blob) < first_young_blob && is_healthy(group, view) =>
+                    if self.may_begin()
+                        && Some(group.blob) < first_young_blob
+                        && is_healthy(group, view) =>
                 {
                     match order_encoding(group, *shape, view, leases, balancer) {
                         Some(order) => orders.push(order),
@@ -257,7 +285,11 @@ impl Converter {
         } else if next.is_some() {
             self.search = Some(Search { after: next, ..search });
         } else {
-            let elapsed = if search.has_found { Duration::ZERO } else { view.now.saturating_sub(search.began) };
+            let elapsed = if search.has_found {
+                Duration::ZERO
+            } else {
+                view.now.saturating_sub(search.began)
+            };
             self.next_search = view.now + SEARCH_PAUSE.max(elapsed * PAUSE_SHARE);
         }
         orders
@@ -277,7 +309,8 @@ impl Converter {
             return;
         }
 
-        // Report the encoder too. Until a second host has confirmed its parity, either node may be the wrong one.
+        // Report the encoder too. Until a second host has confirmed its parity, either node may be
+        // the wrong one.
         if self.disputed.remove(&(group.blob, group.group)) && !coding.is_agreed() {
             self.disputants.insert(coding.encoder, self.now);
         }
@@ -285,7 +318,8 @@ impl Converter {
             self.newest_parity = self.newest_parity.max(Some(coding.epoch));
         }
 
-        let is_spread = |stripe: &StripeFacts| strictest_limit(nodes).is_met(&stripe.verified_holders(nodes));
+        let is_spread =
+            |stripe: &StripeFacts| strictest_limit(nodes).is_met(&stripe.verified_holders(nodes));
         let is_replicated = |stripe: &StripeFacts| {
             stripe.has_copies(group.replication, nodes, |copy| copy.verified)
                 && !stripe.needs_checks(coding.stage, group.replication, nodes)
@@ -294,8 +328,12 @@ impl Converter {
         let may_complete = is_backed_up && self.latest.may_code && coding.is_agreed();
 
         let step = match coding.stage {
-            CodingStage::Building if !self.settings.is_coding() || !self.has_disks => CodingStep::Leave,
-            CodingStage::Building if may_complete && stripes.iter().all(is_spread) => CodingStep::Complete,
+            CodingStage::Building if !self.settings.is_coding() || !self.has_disks => {
+                CodingStep::Leave
+            }
+            CodingStage::Building if may_complete && stripes.iter().all(is_spread) => {
+                CodingStep::Complete
+            }
             CodingStage::Leaving if stripes.iter().all(is_replicated) => CodingStep::Finish,
             CodingStage::Building | CodingStage::Coded | CodingStage::Leaving => return,
         };
@@ -314,7 +352,11 @@ impl Converter {
         }
 
         let steps = std::iter::from_fn(|| self.steps.pop_first()).take(CODING_STEPS_MAX).collect();
-        let alive = nodes.iter().filter(|(_, facts)| facts.is_in_service()).map(|(node, _)| *node).collect();
+        let alive = nodes
+            .iter()
+            .filter(|(_, facts)| facts.is_in_service())
+            .map(|(node, _)| *node)
+            .collect();
         Some(AdvanceCoding { steps, alive })
     }
 }
@@ -322,13 +364,21 @@ impl Converter {
 /// Returns true if a group is visible, and no chunk has missing or surplus replicas.
 fn is_healthy(group: &GroupFacts, view: &ClusterView<'_>) -> bool {
     group.purpose == FileStatus::Visible
-        && group.chunks.iter().all(|chunk| chunk.in_service(view.nodes).count() == usize::from(group.replication))
+        && group
+            .chunks
+            .iter()
+            .all(|chunk| chunk.in_service(view.nodes).count() == usize::from(group.replication))
 }
 
 /// Charges one holder's budget for replicating a coded group again.
 ///
 /// Returns false if the conversion has to wait.
-fn charge_replication(group: &GroupFacts, shape: GroupShape, view: &ClusterView<'_>, balancer: &mut Balancer) -> bool {
+fn charge_replication(
+    group: &GroupFacts,
+    shape: GroupShape,
+    view: &ClusterView<'_>,
+    balancer: &mut Balancer,
+) -> bool {
     let bytes = shape.bytes() * u64::from(group.replication - 1);
     let replicas = group.chunks.iter().flat_map(|chunk| chunk.in_service(view.nodes));
     let mut holders = replicas.map(|(copy, _)| copy.node).peekable();
@@ -343,28 +393,33 @@ fn order_encoding(
     leases: &mut OrderLeases,
     balancer: &mut Balancer,
 ) -> Option<(NodeId, OrderTask)> {
-    // The candidates are the nodes that hold the most chunks of the group, and so have to fetch the fewest.
+    // The candidates are the nodes that hold the most chunks of the group, and so have to fetch the
+    // fewest.
     let mut chunk_counts = BTreeMap::<NodeId, usize>::new();
     for (copy, _) in group.chunks.iter().flat_map(|chunk| chunk.in_service(view.nodes)) {
         *chunk_counts.entry(copy.node).or_default() += 1;
     }
     let count_max = chunk_counts.values().copied().max()?;
-    let encodings_on = |node: NodeId| leases.encodings().filter(|(_, encoder)| *encoder == node).count();
+    let encodings_on =
+        |node: NodeId| leases.encodings().filter(|(_, encoder)| *encoder == node).count();
     let mut candidates: Vec<NodeId> = chunk_counts
         .into_iter()
         .filter(|(node, count)| *count == count_max && encodings_on(*node) < ENCODINGS_PER_NODE_MAX)
         .map(|(node, _)| node)
         .collect();
 
-    // Prefer the least busy candidate. Break ties by the time, so that a retry is likely to get another encoder.
+    // Prefer the least busy candidate. Break ties by the time, so that a retry is likely to get
+    // another encoder.
     let seed = (group.blob.0 + u64::from(group.group.0)).wrapping_add(view.time.0);
     let rotation = seed.checked_rem(candidates.len() as u64)?;
     candidates.rotate_left(rotation as usize);
     candidates.sort_by_key(|node| encodings_on(*node));
 
     let sources_of = |stripe: Stripe| {
-        let shards =
-            group.chunks.iter().filter(|data| stripe.shards().any(|shard| stripe.chunk(shard) == data.chunk.index));
+        let shards = group
+            .chunks
+            .iter()
+            .filter(|data| stripe.shards().any(|shard| stripe.chunk(shard) == data.chunk.index));
         sources(&StripeFacts { stripe, shards: shards.cloned().collect() }, |_| true, view, leases)
     };
     let stripes = shape.stripes(group.group).map(sources_of).collect::<Option<_>>()?;
@@ -373,7 +428,8 @@ fn order_encoding(
     let bytes = shape.parity_bytes() + shape.bytes() / 4;
     let node = candidates.into_iter().find(|node| balancer.spend(*node, bytes))?;
 
-    let chunk = ChunkId { blob: group.chunks.first()?.chunk.blob, index: group.group.parity().chunk(0) };
+    let chunk =
+        ChunkId { blob: group.chunks.first()?.chunk.blob, index: group.group.parity().chunk(0) };
     leases.grant_encoding(chunk, node, view.nodes.get(&node)?.incarnation, view.now);
     Some((node, OrderTask::Encode { chunk, stripes }))
 }

@@ -1,7 +1,10 @@
 //! Explains where the replicas of a chunk are, and what its repair waits for.
 
 use super::stripe::{StripeFacts, live, staying};
-use super::{ChunkFacts, ClusterView, GroupFacts, KnownNodes, NodeFacts, OrderLeases, RepairBacklog, WaitReason, plan};
+use super::{
+    ChunkFacts, ClusterView, GroupFacts, KnownNodes, NodeFacts, OrderLeases, RepairBacklog,
+    WaitReason, plan,
+};
 use crate::erasure::{CodingStage, Margin};
 use crate::format::Added;
 use crate::id::{ChunkId, ChunkIndex, NodeId};
@@ -49,7 +52,8 @@ pub struct ChunkExplanation {
     pub is_misplaced: bool,
     /// All storage nodes, those with replicas first.
     pub nodes: Vec<(NodeVerdict, NodeId)>,
-    /// The chunk's stripe, if it has parity. `replication` and `live` then count [equivalent replicas](super::ChunkWorth).
+    /// The chunk's stripe, if it has parity. `replication` and `live` then count
+    /// [equivalent replicas](super::ChunkWorth).
     pub stripe: Added<2, Option<ExplainedStripe>>,
 }
 
@@ -83,17 +87,25 @@ pub fn explain(
     backlog: &RepairBacklog,
 ) -> Option<ChunkExplanation> {
     let (group, chunk) = worst_chunk(groups, view.nodes)?;
-    let stripe = group.coding().and_then(|facts| Some((facts.coding.stage, facts.stripe_of(chunk.chunk)?.0)));
+    let stripe = group
+        .coding()
+        .and_then(|facts| Some((facts.coding.stage, facts.stripe_of(chunk.chunk)?.0)));
 
-    // Get the reason for waiting from a dry run of the planner. It plans all stripes of the group, so ignore the other stripes.
+    // Get the reason for waiting from a dry run of the planner. It plans all stripes of the group,
+    // so ignore the other stripes.
     let since = backlog.since((group.blob, group.group)).unwrap_or(view.now);
-    let mut dry_run = plan(&[(group.with_chunks(vec![chunk.clone()]), since)], view, &mut leases.clone());
+    let mut dry_run =
+        plan(&[(group.with_chunks(vec![chunk.clone()]), since)], view, &mut leases.clone());
     if let Some((_, stripe)) = stripe {
-        dry_run.held_back.retain(|wait| stripe.shards.iter().any(|shard| shard.chunk == wait.chunk));
+        dry_run
+            .held_back
+            .retain(|wait| stripe.shards.iter().any(|shard| shard.chunk == wait.chunk));
     }
     let waits = match dry_run.held_back.first() {
         Some(wait) => Some(wait.why),
-        None if group.worth(chunk, &staying(view.nodes)).missing() > 0 => Some(WaitReason::UnderWay),
+        None if group.worth(chunk, &staying(view.nodes)).missing() > 0 => {
+            Some(WaitReason::UnderWay)
+        }
         None => None,
     };
 
@@ -115,7 +127,10 @@ pub fn explain(
 }
 
 /// Returns the data chunk that has the least redundancy, with its group.
-fn worst_chunk<'g>(groups: &'g [GroupFacts], nodes: &KnownNodes) -> Option<(&'g GroupFacts, &'g ChunkFacts)> {
+fn worst_chunk<'g>(
+    groups: &'g [GroupFacts],
+    nodes: &KnownNodes,
+) -> Option<(&'g GroupFacts, &'g ChunkFacts)> {
     let data_groups = groups.iter().filter(|group| !group.group.is_parity());
     let chunks = data_groups.flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk)));
 
@@ -135,7 +150,11 @@ fn is_misplaced(group: &GroupFacts, chunk: &ChunkFacts, nodes: &KnownNodes) -> b
 /// Returns each shard of a stripe with the nodes that have a live replica of it.
 fn shard_holders(stripe: &StripeFacts, nodes: &KnownNodes) -> Vec<(ChunkIndex, Vec<NodeId>)> {
     let shards = stripe.shards.iter().zip(stripe.holders(&live(nodes)));
-    shards.map(|(shard, holders)| (shard.chunk.index, holders.iter().map(|holder| holder.node).collect())).collect()
+    shards
+        .map(|(shard, holders)| {
+            (shard.chunk.index, holders.iter().map(|holder| holder.node).collect())
+        })
+        .collect()
 }
 
 /// Returns for every storage node why it has a replica of `chunk` or not, holders first.
@@ -147,10 +166,14 @@ fn node_verdicts(
 ) -> Vec<(NodeVerdict, NodeId)> {
     let used_domains = chunk.domains(view.nodes);
     let overlap = |node: NodeId| view.nodes[&node].domains.overlap(&used_domains);
-    let mut verdicts: Vec<_> =
-        view.nodes.iter().map(|(node, facts)| (node_verdict(chunk, *node, facts, view, leases), *node)).collect();
+    let mut verdicts: Vec<_> = view
+        .nodes
+        .iter()
+        .map(|(node, facts)| (node_verdict(chunk, *node, facts, view, leases), *node))
+        .collect();
 
-    // Only the nodes in the best failure domains remain `Free`. If the chunk is waiting for another host, none does.
+    // Only the nodes in the best failure domains remain `Free`. If the chunk is waiting for another
+    // host, none does.
     let awaits_host = matches!(wait, Some(WaitReason::HostAwaited | WaitReason::HostsTooFull));
     let free_nodes = verdicts.iter().filter(|(verdict, _)| *verdict == NodeVerdict::Free);
     let least_overlap = free_nodes.map(|(_, node)| overlap(*node)).min();
@@ -176,10 +199,16 @@ fn node_verdict(
         Some(copy) if copy.verified => NodeVerdict::Verified,
         Some(copy) if copy.counts => NodeVerdict::Holds,
         Some(copy) if copy.bad.is_some() => NodeVerdict::Bad,
-        _ if leases.of_chunk(chunk.chunk, chunk.epoch).any(|(target, _)| target == node) => NodeVerdict::Receives,
+        _ if leases.of_chunk(chunk.chunk, chunk.epoch).any(|(target, _)| target == node) => {
+            NodeVerdict::Receives
+        }
         Some(_) => NodeVerdict::StoreLost,
-        None if facts.health != Health::Alive || !facts.mode.stays() || !facts.is_reachable => NodeVerdict::Unusable,
-        None if !facts.takes_chunks || facts.available_bytes < u64::from(chunk.length) => NodeVerdict::NoSpace,
+        None if facts.health != Health::Alive || !facts.mode.stays() || !facts.is_reachable => {
+            NodeVerdict::Unusable
+        }
+        None if !facts.takes_chunks || facts.available_bytes < u64::from(chunk.length) => {
+            NodeVerdict::NoSpace
+        }
         None if leases.is_avoided(chunk.chunk, node, view.now) => NodeVerdict::Failed,
         None => NodeVerdict::Free,
     }

@@ -2,7 +2,8 @@
 
 use super::NodeFacts;
 
-/// Two nodes count as balanced if the emptier one's fill is at least this percentage of the fuller one's.
+/// Two nodes count as balanced if the emptier one's fill is at least this percentage of the fuller
+/// one's.
 const BALANCED_PERCENT: u128 = 90;
 /// The approximate size of a stored chunk's header and checksums.
 const RECORD_OVERHEAD_BYTES: u64 = 512;
@@ -20,7 +21,10 @@ pub(super) struct Fill {
 
 impl Fill {
     pub fn of(node: &NodeFacts) -> Fill {
-        Fill { used: node.chunk_bytes, capacity: node.chunk_bytes.saturating_add(node.available_bytes) }
+        Fill {
+            used: node.chunk_bytes,
+            capacity: node.chunk_bytes.saturating_add(node.available_bytes),
+        }
     }
 
     /// Returns the used fraction of the capacity, in units of 2^-64.

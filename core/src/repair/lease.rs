@@ -1,15 +1,16 @@
 //! The repair orders in progress. They exist only in the leader's memory.
 //!
-//! A *lease* is the time for which an order counts as in progress. An order gets a lease when it is planned, and a new
-//! one when it is sent and with each heartbeat that lists its copy as running.
+//! A *lease* is the time for which an order counts as in progress. An order gets a lease when it is
+//! planned, and a new one when it is sent and with each heartbeat that lists its copy as running.
 //! The lease ends when the result arrives, after [`ORDER_LEASE_MS`], or when a node that takes
 //! part dies or restarts.
 //!
-//! A node that failed with a chunk is not used for this chunk for a while. If a copy did not arrive, either node may be
-//! the cause. The sending node is then used for this chunk only if there is no other.
+//! A node that failed with a chunk is not used for this chunk for a while. If a copy did not
+//! arrive, either node may be the cause. The sending node is then used for this chunk only if there
+//! is no other.
 //!
-//! A new leader has no leases and may order a copy that is already in progress. That is harmless: the receiving node
-//! finds that it has the replica, or at worst the chunk gets a surplus replica.
+//! A new leader has no leases and may order a copy that is already in progress. That is harmless:
+//! the receiving node finds that it has the replica, or at worst the chunk gets a surplus replica.
 
 use crate::erasure::DATA_SHARDS;
 use crate::id::{ChunkId, Epoch, Incarnation, NodeId};
@@ -36,12 +37,13 @@ pub struct OrderLeases {
     busy: BTreeMap<NodeId, NodeWorkload>,
     /// Nodes that failed with a chunk. A node is not used for this chunk until the given time.
     avoided: BTreeMap<(ChunkId, NodeId), Duration>,
-    /// Senders of copies that did not arrive, by chunk. Other senders are preferred for this chunk until the given
-    /// time.
+    /// Senders of copies that did not arrive, by chunk. Other senders are preferred for this chunk
+    /// until the given time.
     doubted: BTreeMap<(ChunkId, NodeId), Duration>,
     /// Until this time, copies may be running without a lease.
     ///
-    /// That happens if a node is silent or received an order twice, or if an earlier leader ordered the copy.
+    /// That happens if a node is silent or received an order twice, or if an earlier leader ordered
+    /// the copy.
     unknown_until: Duration,
 }
 
@@ -68,8 +70,8 @@ struct CopyLease {
     /// The bytes that the order adds to the workload of its source.
     source_bytes: u64,
     until: Duration,
-    /// True once the result of the order is recorded in the replicated state. The lease then lasts until the next round
-    /// of planning, because the current round may have read the state earlier.
+    /// True once the result of the order is recorded in the replicated state. The lease then lasts
+    /// until the next round of planning, because the current round may have read the state earlier.
     settled: bool,
 }
 
@@ -149,11 +151,13 @@ impl OrderLeases {
         &'n self,
         nodes: &'n KnownNodes,
     ) -> impl Iterator<Item = (NodeId, &'n NodeFacts, NodeWorkload)> {
-        // Walk both sorted maps in step. A lookup for each node would dominate the time of repair planning.
+        // Walk both sorted maps in step. A lookup for each node would dominate the time of repair
+        // planning.
         let mut workloads = self.busy.iter().peekable();
         nodes.iter().map(move |(node, facts)| {
             while workloads.next_if(|(other, _)| *other < node).is_some() {}
-            let workload = workloads.next_if(|(other, _)| *other == node).map(|(_, workload)| *workload);
+            let workload =
+                workloads.next_if(|(other, _)| *other == node).map(|(_, workload)| *workload);
             (*node, facts, workload.unwrap_or_default())
         })
     }
@@ -161,14 +165,21 @@ impl OrderLeases {
     /// Returns the copies of a chunk that are in progress for this epoch.
     ///
     /// Each item is the receiving node and, if any, the node whose lost replica it replaces.
-    pub fn of_chunk(&self, chunk: ChunkId, epoch: Epoch) -> impl Iterator<Item = (NodeId, Option<NodeId>)> {
+    pub fn of_chunk(
+        &self,
+        chunk: ChunkId,
+        epoch: Epoch,
+    ) -> impl Iterator<Item = (NodeId, Option<NodeId>)> {
         let leases = self.copies.range((chunk, NodeId(0))..=(chunk, NodeId(u64::MAX)));
-        leases.filter(move |(_, lease)| lease.epoch == epoch).map(|((_, target), lease)| (*target, lease.replaces))
+        leases
+            .filter(move |(_, lease)| lease.epoch == epoch)
+            .map(|((_, target), lease)| (*target, lease.replaces))
     }
 
     /// Returns the nodes that must not receive a replica of the chunk now.
     ///
-    /// These nodes are already receiving one, of any epoch, or recently failed to store or read the chunk.
+    /// These nodes are already receiving one, of any epoch, or recently failed to store or read the
+    /// chunk.
     pub fn unfit_targets(&self, chunk: ChunkId, now: Duration) -> impl Iterator<Item = NodeId> {
         let keys = (chunk, NodeId(0))..=(chunk, NodeId(u64::MAX));
         let receivers = self.copies.range(keys.clone()).map(|((_, target), _)| *target);
@@ -243,14 +254,23 @@ impl OrderLeases {
         self.grant_copy(chunk, epoch, source, copy, bytes, now);
 
         let extra_bytes = (DATA_SHARDS as u64 - 1) * bytes;
-        self.copies.entry((chunk, copy.target)).and_modify(|lease| lease.source_bytes += extra_bytes);
+        self.copies
+            .entry((chunk, copy.target))
+            .and_modify(|lease| lease.source_bytes += extra_bytes);
         self.busy.entry(source.node).or_default().sent_bytes += extra_bytes;
     }
 
     /// Grants a lease for an order to compute a group's parity. `chunk` is the first parity chunk.
-    pub fn grant_encoding(&mut self, chunk: ChunkId, node: NodeId, incarnation: Incarnation, now: Duration) {
+    pub fn grant_encoding(
+        &mut self,
+        chunk: ChunkId,
+        node: NodeId,
+        incarnation: Incarnation,
+        now: Duration,
+    ) {
         let until = now + Duration::from_millis(ENCODING_LEASE_MS);
-        self.encodings.insert(chunk, EncodingLease { encoder: NodeProcess { node, incarnation }, until });
+        self.encodings
+            .insert(chunk, EncodingLease { encoder: NodeProcess { node, incarnation }, until });
     }
 
     /// Returns the groups whose parity is being computed, each with its node.
@@ -260,24 +280,39 @@ impl OrderLeases {
 
     /// Ends the lease of `node` for computing a group's parity. Returns false if there is none.
     pub fn settle_encoding(&mut self, group: GroupId, node: NodeId) -> bool {
-        self.encodings.extract_if(.., |chunk, lease| data_group(*chunk) == group && lease.encoder.node == node).count()
+        self.encodings
+            .extract_if(.., |chunk, lease| {
+                data_group(*chunk) == group && lease.encoder.node == node
+            })
+            .count()
             > 0
     }
 
     /// Grants a lease of [`ORDER_LEASE_MS`] for an order to verify a replica of `bytes` bytes.
-    pub fn grant_verify(&mut self, chunk: ChunkId, node: NodeId, incarnation: Incarnation, bytes: u64, now: Duration) {
+    pub fn grant_verify(
+        &mut self,
+        chunk: ChunkId,
+        node: NodeId,
+        incarnation: Incarnation,
+        bytes: u64,
+        now: Duration,
+    ) {
         self.end_verify(chunk, node);
 
         let workload = self.busy.entry(node).or_default();
         workload.verifies += 1;
         workload.verified_bytes += bytes;
 
-        self.verifies.insert((chunk, node), VerifyLease { incarnation, bytes, until: now + LEASE, settled: false });
+        self.verifies.insert(
+            (chunk, node),
+            VerifyLease { incarnation, bytes, until: now + LEASE, settled: false },
+        );
     }
 
     /// Renews the lease of an order that is being sent to `node`.
     ///
-    /// Returns false if the order must not be sent, because its lease has ended or its result has arrived.
+    /// Returns false if the order must not be sent, because its lease has ended or its result has
+    /// arrived.
     pub fn hand_out(&mut self, node: NodeId, task: &OrderTask, now: Duration) -> bool {
         if !self.wants(node, task) {
             return false;
@@ -289,7 +324,9 @@ impl OrderLeases {
             OrderTask::Copy { chunk, copy, .. } | OrderTask::Rebuild { chunk, copy, .. } => {
                 self.copies.get_mut(&(*chunk, copy.target)).map(|lease| &mut lease.until)
             }
-            OrderTask::Verify { chunk, .. } => self.verifies.get_mut(&(*chunk, node)).map(|lease| &mut lease.until),
+            OrderTask::Verify { chunk, .. } => {
+                self.verifies.get_mut(&(*chunk, node)).map(|lease| &mut lease.until)
+            }
         };
         if let Some(expiry) = expiry {
             *expiry = now + LEASE;
@@ -299,8 +336,8 @@ impl OrderLeases {
 
     /// Renews the leases of the copies that `source` reports as running, by chunk and target.
     ///
-    /// On a slow link, a copy can take longer than its lease. A running copy without a lease, such as one that an earlier leader
-    /// ordered, still counts for [`OrderLeases::copies_may_run`].
+    /// On a slow link, a copy can take longer than its lease. A running copy without a lease, such
+    /// as one that an earlier leader ordered, still counts for [`OrderLeases::copies_may_run`].
     pub fn renew(&mut self, source: NodeId, copying: &[(ChunkId, NodeId)], now: Duration) {
         for copy in copying {
             match self.copies.get_mut(copy).filter(|lease| lease.source.node == source) {
@@ -317,11 +354,15 @@ impl OrderLeases {
             OrderTask::Encode { chunk, .. } => {
                 self.encodings.get(chunk).is_some_and(|lease| lease.encoder.node == node)
             }
-            OrderTask::Copy { chunk, epoch, copy, .. } | OrderTask::Rebuild { chunk, epoch, copy, .. } => self
-                .copies
-                .get(&(*chunk, copy.target))
-                .is_some_and(|lease| lease.source.node == node && lease.epoch == *epoch && !lease.settled),
-            OrderTask::Verify { chunk, .. } => self.verifies.get(&(*chunk, node)).is_some_and(|lease| !lease.settled),
+            OrderTask::Copy { chunk, epoch, copy, .. }
+            | OrderTask::Rebuild { chunk, epoch, copy, .. } => {
+                self.copies.get(&(*chunk, copy.target)).is_some_and(|lease| {
+                    lease.source.node == node && lease.epoch == *epoch && !lease.settled
+                })
+            }
+            OrderTask::Verify { chunk, .. } => {
+                self.verifies.get(&(*chunk, node)).is_some_and(|lease| !lease.settled)
+            }
         }
     }
 
@@ -332,7 +373,8 @@ impl OrderLeases {
         // After a failure, avoid the node that may have caused it for a while.
         match outcome {
             OrderOutcome::Done { .. } => {}
-            // The node reported the loss on its own, so no order failed. It may receive a new replica at once.
+            // The node reported the loss on its own, so no order failed. It may receive a new
+            // replica at once.
             OrderOutcome::SourceMissing if receipt.mark == OrderMark::NONE => {}
             OrderOutcome::SourceMissing
             | OrderOutcome::SourceDamaged
@@ -357,16 +399,18 @@ impl OrderLeases {
             return None;
         };
 
-        let lease =
-            self.copies.get_mut(&(chunk, copy.target)).filter(|lease| lease.source.node == node && !lease.settled)?;
+        let lease = self
+            .copies
+            .get_mut(&(chunk, copy.target))
+            .filter(|lease| lease.source.node == node && !lease.settled)?;
         lease.settled = true;
         matches!(outcome, OrderOutcome::Done { .. }).then_some(lease.bytes)
     }
 
     /// Ends the leases of orders whose results are recorded in the replicated state.
     ///
-    /// Call this just before reading the state for the next round of planning. Returns true if fewer than [`REPAIR_COPIES_MAX`] copies
-    /// are in progress, so that more can be planned.
+    /// Call this just before reading the state for the next round of planning. Returns true if
+    /// fewer than [`REPAIR_COPIES_MAX`] copies are in progress, so that more can be planned.
     pub fn begin_round(&mut self) -> bool {
         self.end(|_, copy| copy.settled, |_, verify| verify.settled);
         self.copies.len() < REPAIR_COPIES_MAX
@@ -381,21 +425,26 @@ impl OrderLeases {
 
         // If a copy timed out, prefer another sender for the retry.
         let timeouts = self.copies.iter().filter(|(_, lease)| !lease.settled && now >= lease.until);
-        self.doubted.extend(timeouts.map(|((chunk, _), lease)| ((*chunk, lease.source.node), now + AVOID)));
+        self.doubted
+            .extend(timeouts.map(|((chunk, _), lease)| ((*chunk, lease.source.node), now + AVOID)));
 
         let is_running = |node: NodeId, incarnation: Incarnation| {
-            nodes.get(&node).is_some_and(|node| node.health != Health::Dead && node.incarnation == incarnation)
+            nodes
+                .get(&node)
+                .is_some_and(|node| node.health != Health::Dead && node.incarnation == incarnation)
         };
         let copy_has_failed = |target: NodeId, lease: &CopyLease| {
             now >= lease.until
                 || !is_running(target, lease.incarnation)
                 || !is_running(lease.source.node, lease.source.incarnation)
         };
-        let verify_has_failed =
-            |node: NodeId, lease: &VerifyLease| now >= lease.until || !is_running(node, lease.incarnation);
+        let verify_has_failed = |node: NodeId, lease: &VerifyLease| {
+            now >= lease.until || !is_running(node, lease.incarnation)
+        };
 
-        self.encodings
-            .retain(|_, lease| now < lease.until && is_running(lease.encoder.node, lease.encoder.incarnation));
+        self.encodings.retain(|_, lease| {
+            now < lease.until && is_running(lease.encoder.node, lease.encoder.incarnation)
+        });
         self.end(
             |target, lease| !lease.settled && copy_has_failed(target, lease),
             |node, lease| !lease.settled && verify_has_failed(node, lease),

@@ -1,12 +1,13 @@
 //! Repair orders that wait for the next heartbeat of the node that executes them.
 //!
-//! Orders are sent in the replies to heartbeats, and a reply may be lost without notice. An order therefore stays in
-//! the outbox and is sent again, up to [`ORDER_HAND_OUTS_MAX`] times, until its result arrives or its lease ends. Nodes
-//! ignore an order that they already have.
+//! Orders are sent in the replies to heartbeats, and a reply may be lost without notice. An order
+//! therefore stays in the outbox and is sent again, up to [`ORDER_HAND_OUTS_MAX`] times, until its
+//! result arrives or its lease ends. Nodes ignore an order that they already have.
 //!
-//! Orders without a lease are dropped, which limits the size of the outbox. Each order has a *mark*: the Raft term and
-//! the log index on which the order is based. Nodes refuse an order with a lower mark than the highest they have seen,
-//! so all orders to a node are sent with the highest mark.
+//! Orders without a lease are dropped, which limits the size of the outbox. Each order has a
+//! *mark*: the Raft term and the log index on which the order is based. Nodes refuse an order with
+//! a lower mark than the highest they have seen, so all orders to a node are sent with the highest
+//! mark.
 
 use super::{KnownNodes, OrderLeases};
 use crate::id::NodeId;
@@ -27,7 +28,8 @@ pub struct OrderOutbox {
 /// The repair orders that wait for one node.
 #[derive(Clone, Debug)]
 struct NodeOrders {
-    /// The highest mark of these orders. All of them are sent with it, because nodes refuse a mark below one they have seen.
+    /// The highest mark of these orders. All of them are sent with it, because nodes refuse a mark
+    /// below one they have seen.
     mark: OrderMark,
     /// The orders, oldest first.
     orders: Vec<QueuedOrder>,
@@ -63,7 +65,12 @@ impl OrderOutbox {
     /// Returns the orders to send with the reply to a node's heartbeat, and renews their leases.
     ///
     /// Returns at most [`ORDERS_PER_HEARTBEAT_MAX`] orders.
-    pub fn hand_out(&mut self, node: NodeId, leases: &mut OrderLeases, now: Duration) -> Vec<Order> {
+    pub fn hand_out(
+        &mut self,
+        node: NodeId,
+        leases: &mut OrderLeases,
+        now: Duration,
+    ) -> Vec<Order> {
         let Some(queue) = self.nodes.get_mut(&node) else { return Vec::new() };
 
         let mut orders = Vec::new();
@@ -90,6 +97,7 @@ impl OrderOutbox {
 
     /// Drops the orders that wait for dead nodes.
     pub fn observe(&mut self, nodes: &KnownNodes) {
-        self.nodes.retain(|node, _| nodes.get(node).is_some_and(|node| node.health != Health::Dead));
+        self.nodes
+            .retain(|node, _| nodes.get(node).is_some_and(|node| node.health != Health::Dead));
     }
 }

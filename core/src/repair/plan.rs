@@ -4,13 +4,16 @@ use super::lease::{NodeProcess, NodeWorkload, data_group};
 use super::spread::CONFINED_LIKE_LIVE;
 use super::stripe_plan::{StripeNeed, order_rebuild, verify_stripes};
 use super::temporary_replica::{TemporaryReplicaRule, has_plenty_of_space};
-use super::{BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, NodeFacts, OrderLeases};
+use super::{
+    BadCopy, ChunkFacts, CopyFacts, FileStatus, GroupFacts, GroupId, KnownNodes, NodeFacts,
+    OrderLeases,
+};
 use crate::erasure::CodingStage;
 use crate::format::FormatLevel;
 use crate::id::{ChunkId, NodeId};
 use crate::limit::{
-    PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_MAX, REPAIR_COPIES_PER_NODE_MAX,
-    REPAIR_VERIFIES_PER_NODE_MIN, UPLOAD_QUIET_MS,
+    PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_MAX,
+    REPAIR_COPIES_PER_NODE_MAX, REPAIR_VERIFIES_PER_NODE_MIN, UPLOAD_QUIET_MS,
 };
 use crate::location::DomainKind;
 use crate::placement::{self, PlacementCandidate};
@@ -30,7 +33,8 @@ pub struct ClusterView<'s> {
     pub nodes: &'s KnownNodes,
     /// True if the leader has received heartbeats for long enough to know which nodes are dead.
     pub listened: bool,
-    /// The current time on the leader's own clock, since any fixed moment. [`OrderLeases`] must use the same clock.
+    /// The current time on the leader's own clock, since any fixed moment. [`OrderLeases`] must use
+    /// the same clock.
     pub now: Duration,
     /// The current cluster time, to compare with times in the replicated state.
     pub time: ClusterTime,
@@ -63,11 +67,13 @@ pub enum WaitReason {
     Listening,
     /// The file is still being uploaded.
     UploadUnderWay,
-    /// The primary of the chunk (the node that received it from the client) may still make the replica.
+    /// The primary of the chunk (the node that received it from the client) may still make the
+    /// replica.
     LeftToPrimary,
     /// All nodes that had a replica of the chunk are dead or have lost it.
     NoCopyLeft,
-    /// No node with a replica can send it now: each is silent, shutting down, or failed to read the chunk recently.
+    /// No node with a replica can send it now: each is silent, shutting down, or failed to read the
+    /// chunk recently.
     NoSource,
     /// No other node can store a replica of the chunk.
     NoTarget,
@@ -83,7 +89,8 @@ pub enum WaitReason {
     Maintenance,
     /// Only hosts that already have a replica could take one, and another host may return soon.
     HostAwaited,
-    /// Only hosts that already have a replica could take one, and they need their free space for uploads.
+    /// Only hosts that already have a replica could take one, and they need their free space for
+    /// uploads.
     HostsTooFull,
     /// The last replica of the chunk is damaged or missing.
     LastCopyBad,
@@ -113,7 +120,11 @@ impl WaitReason {
     /// Returns the closest reason that a client at format level `level` can decode.
     #[must_use]
     pub fn limited_to(self, level: FormatLevel) -> WaitReason {
-        if self == WaitReason::HostAway && level == FormatLevel::FIRST { WaitReason::Maintenance } else { self }
+        if self == WaitReason::HostAway && level == FormatLevel::FIRST {
+            WaitReason::Maintenance
+        } else {
+            self
+        }
     }
 
     /// Returns true if the wait ends as soon as a running copy finishes.
@@ -142,7 +153,9 @@ impl fmt::Display for WaitReason {
             WaitReason::HostAwaited => {
                 "no other host can take a copy, and a second copy on one host is made only later"
             }
-            WaitReason::HostsTooFull => "no other host can take a copy, and the others are too full for second copies",
+            WaitReason::HostsTooFull => {
+                "no other host can take a copy, and the others are too full for second copies"
+            }
         })
     }
 }
@@ -150,8 +163,9 @@ impl fmt::Display for WaitReason {
 impl RepairPlan {
     /// Returns for each group why it waits, and the number of its waiting chunks.
     ///
-    /// If the chunks have different reasons, the one that is likely to end first wins: a [busy](WaitReason::is_busy) reason if there is
-    /// one, and a [stuck](WaitReason::is_stuck) reason only if all are stuck.
+    /// If the chunks have different reasons, the one that is likely to end first wins: a
+    /// [busy](WaitReason::is_busy) reason if there is one, and a [stuck](WaitReason::is_stuck)
+    /// reason only if all are stuck.
     #[must_use]
     pub fn waits(&self) -> BTreeMap<GroupId, (WaitReason, u32)> {
         let rank = |reason: WaitReason| (reason.is_stuck(), !reason.is_busy());
@@ -200,7 +214,8 @@ struct ChunkNeed<'g> {
     chunk: &'g ChunkFacts,
     /// The number of live replicas, or its equivalent for a confined chunk or a chunk with parity.
     live: u32,
-    /// True if only one replica is missing. Only then may the new replica replace one on a draining node.
+    /// True if only one replica is missing. Only then may the new replica replace one on a draining
+    /// node.
     needs_one: bool,
     /// The number of replicas to order, or to report as waiting.
     missing: u32,
@@ -211,10 +226,15 @@ struct ChunkNeed<'g> {
 
 /// Plans which replicas of `groups` to create and to verify.
 ///
-/// Each new order is recorded in `leases`, so that it is not planned again while it is in progress. Each group comes with the time
-/// when it was first found to need repair, on the clock of [`ClusterView::now`].
+/// Each new order is recorded in `leases`, so that it is not planned again while it is in progress.
+/// Each group comes with the time when it was first found to need repair, on the clock of
+/// [`ClusterView::now`].
 #[must_use]
-pub fn plan(groups: &[(GroupFacts, Duration)], view: &ClusterView<'_>, leases: &mut OrderLeases) -> RepairPlan {
+pub fn plan(
+    groups: &[(GroupFacts, Duration)],
+    view: &ClusterView<'_>,
+    leases: &mut OrderLeases,
+) -> RepairPlan {
     let mut needs = find_needs(groups, view, leases);
     needs.sort_by_key(|(priority, _)| *priority);
 
@@ -241,7 +261,8 @@ fn find_needs<'g>(
     view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Vec<(Priority, Need<'g>)> {
-    let domains: Vec<_> = view.nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains).collect();
+    let domains: Vec<_> =
+        view.nodes.values().filter(|node| node.mode.stays()).map(|node| node.domains).collect();
     let hosts = DomainKind::Host.count(&domains);
 
     let mut needs = Vec::new();
@@ -249,21 +270,31 @@ fn find_needs<'g>(
         let is_removed = group.purpose == FileStatus::Removed;
         if !group.is_coded() {
             for chunk in &group.chunks {
-                let Some(need) = chunk_need(group, chunk, *since, hosts, view, leases) else { continue };
-                let priority = Priority { live_replicas: need.live, is_removed, chunk: chunk.chunk };
+                let Some(need) = chunk_need(group, chunk, *since, hosts, view, leases) else {
+                    continue;
+                };
+                let priority =
+                    Priority { live_replicas: need.live, is_removed, chunk: chunk.chunk };
                 needs.push((priority, Need::Copies(need)));
             }
         }
 
-        let Some(facts) = group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving) else { continue };
+        let Some(facts) = group.coding().filter(|facts| facts.coding.stage != CodingStage::Leaving)
+        else {
+            continue;
+        };
         let waited = view.now.saturating_sub(*since);
         for stripe in &facts.stripes {
-            // Rank a stripe by its last shard, so that a stripe that is being built sorts after its data chunks.
+            // Rank a stripe by its last shard, so that a stripe that is being built sorts after its
+            // data chunks.
             let Some(last_shard) = stripe.shards.last() else { continue };
             let live_replicas = group.live_worth(last_shard, view.nodes).copies;
             if live_replicas > 0 || !is_removed {
                 let priority = Priority { live_replicas, is_removed, chunk: last_shard.chunk };
-                needs.push((priority, Need::Disks(StripeNeed { stripe, coding: facts.coding, waited })));
+                needs.push((
+                    priority,
+                    Need::Disks(StripeNeed { stripe, coding: facts.coding, waited }),
+                ));
             }
         }
     }
@@ -271,7 +302,12 @@ fn find_needs<'g>(
 }
 
 /// Orders as many of a chunk's missing replicas as possible, and records why the rest must wait.
-fn plan_copies(need: &ChunkNeed<'_>, view: &ClusterView<'_>, leases: &mut OrderLeases, plan: &mut RepairPlan) {
+fn plan_copies(
+    need: &ChunkNeed<'_>,
+    view: &ClusterView<'_>,
+    leases: &mut OrderLeases,
+    plan: &mut RepairPlan,
+) {
     let mut missing = need.missing;
     let mut wait = need.wait;
     while missing > 0 && wait.is_none() {
@@ -302,8 +338,10 @@ fn verify_replicated_chunks(
 
     let is_visible = group.purpose == FileStatus::Visible;
     for chunk in &group.chunks {
-        // Repair verifies each replica that it creates, so a verified replica indicates a repaired chunk.
-        let was_repaired = chunk.copies.iter().any(|copy| copy.verified && copy.is_live(view.nodes));
+        // Repair verifies each replica that it creates, so a verified replica indicates a repaired
+        // chunk.
+        let was_repaired =
+            chunk.copies.iter().any(|copy| copy.verified && copy.is_live(view.nodes));
         let may_be_readable = chunk.copies.iter().any(|copy| copy.bad == Some(BadCopy::Unchecked));
         if may_be_readable || (was_repaired && is_visible) || group.has_surplus(chunk, view.nodes) {
             verify(chunk, view, leases, &mut plan.orders);
@@ -313,8 +351,8 @@ fn verify_replicated_chunks(
 
 /// Works out how many replicas a chunk is missing, and whether they have to wait.
 ///
-/// Returns `None` if there is nothing to repair. Limits on concurrent copies are checked later. `hosts` is the number of hosts that
-/// stay in the cluster.
+/// Returns `None` if there is nothing to repair. Limits on concurrent copies are checked later.
+/// `hosts` is the number of hosts that stay in the cluster.
 fn chunk_need<'g>(
     group: &'g GroupFacts,
     chunk: &'g ChunkFacts,
@@ -324,7 +362,8 @@ fn chunk_need<'g>(
     leases: &OrderLeases,
 ) -> Option<ChunkNeed<'g>> {
     let live = group.live_worth(chunk, view.nodes).copies;
-    let missing = u32::from(group.replication).saturating_sub(chunk.count(|copy| copy.stays(view.nodes)));
+    let missing =
+        u32::from(group.replication).saturating_sub(chunk.count(|copy| copy.stays(view.nodes)));
     let is_removed = group.purpose == FileStatus::Removed;
     let only_spreads = missing == 0 && chunk.is_confined(group.replication, view.nodes);
     let missing = missing.max(only_spreads.into());
@@ -332,26 +371,37 @@ fn chunk_need<'g>(
         return None;
     }
 
-    let has_arrived = |node: NodeId| chunk.copies.iter().any(|copy| copy.node == node && copy.is_live(view.nodes));
-    let in_progress = leases.of_chunk(chunk.chunk, chunk.epoch).filter(|(target, _)| !has_arrived(*target)).count();
+    let has_arrived = |node: NodeId| {
+        chunk.copies.iter().any(|copy| copy.node == node && copy.is_live(view.nodes))
+    };
+    let in_progress = leases
+        .of_chunk(chunk.chunk, chunk.epoch)
+        .filter(|(target, _)| !has_arrived(*target))
+        .count();
 
-    // Count the offline replicas that are worth waiting for. Wait for a reboot only if replicas remain on two hosts, and for maintenance only if a write quorum remains.
+    // Count the offline replicas that are worth waiting for. Wait for a reboot only if replicas
+    // remain on two hosts, and for maintenance only if a write quorum remains.
     let has_quorum = live >= u32::from(write_quorum(group.replication));
     let mut rebooting_replicas = chunk.count(|copy| copy.is_awaited(view.nodes));
     if rebooting_replicas > 0 && DomainKind::Host.count(&chunk.domains(view.nodes)) < 2 {
         rebooting_replicas = 0;
     }
-    let returning_replicas = rebooting_replicas + chunk.count(|copy| has_quorum && copy.returns(view.nodes));
-    let replicas_to_order =
-        missing.saturating_sub(returning_replicas).saturating_sub(u32::try_from(in_progress).unwrap_or(u32::MAX));
+    let returning_replicas =
+        rebooting_replicas + chunk.count(|copy| has_quorum && copy.returns(view.nodes));
+    let replicas_to_order = missing
+        .saturating_sub(returning_replicas)
+        .saturating_sub(u32::try_from(in_progress).unwrap_or(u32::MAX));
 
     let wait = if !view.listened {
         Some(WaitReason::Listening)
     } else if only_spreads {
         (in_progress > 0).then_some(WaitReason::UnderWay)
-    } else if is_active_upload(group.purpose, view.time) && has_quorum && chunk.all_stay(view.nodes) {
+    } else if is_active_upload(group.purpose, view.time) && has_quorum && chunk.all_stay(view.nodes)
+    {
         Some(WaitReason::UploadUnderWay)
-    } else if chunk.copies.iter().any(|copy| copy.bad.is_some()) && (live == 0 || group.coding().is_none()) {
+    } else if chunk.copies.iter().any(|copy| copy.bad.is_some())
+        && (live == 0 || group.coding().is_none())
+    {
         Some(WaitReason::LastCopyBad)
     } else if live == 0 {
         Some(WaitReason::NoCopyLeft)
@@ -373,7 +423,12 @@ fn chunk_need<'g>(
         needs_one: missing == 1,
         missing: if replicas_to_order == 0 { missing } else { replicas_to_order },
         wait,
-        temporary_replicas: TemporaryReplicaRule { replication: group.replication, hosts, waited, only_spreads },
+        temporary_replicas: TemporaryReplicaRule {
+            replication: group.replication,
+            hosts,
+            waited,
+            only_spreads,
+        },
     })
 }
 
@@ -382,16 +437,20 @@ fn chunk_need<'g>(
 /// Repair leaves the unwritten replicas of such an upload to the client and the primaries.
 fn is_active_upload(purpose: FileStatus, time: ClusterTime) -> bool {
     match purpose {
-        FileStatus::Upload { progress } => time.since(progress) < Duration::from_millis(UPLOAD_QUIET_MS),
+        FileStatus::Upload { progress } => {
+            time.since(progress) < Duration::from_millis(UPLOAD_QUIET_MS)
+        }
         FileStatus::Visible | FileStatus::Removed | FileStatus::Gone => false,
     }
 }
 
 /// Returns true if the chunk has lost no replica, and its primary may still be sending the rest.
 ///
-/// This is assumed for [`PENDING_COPY_LEASE_MS`] after `since`, when the replicas were first found missing.
+/// This is assumed for [`PENDING_COPY_LEASE_MS`] after `since`, when the replicas were first found
+/// missing.
 fn is_left_to_primary(chunk: &ChunkFacts, since: Duration, view: &ClusterView<'_>) -> bool {
-    chunk.all_stay(view.nodes) && view.now.saturating_sub(since) < Duration::from_millis(PENDING_COPY_LEASE_MS)
+    chunk.all_stay(view.nodes)
+        && view.now.saturating_sub(since) < Duration::from_millis(PENDING_COPY_LEASE_MS)
 }
 
 /// Plans one new replica of a chunk. Returns the sender and its order, or the reason to wait.
@@ -405,7 +464,8 @@ fn next_copy(
     }
 
     // A chunk with parity needs no source, because it can be rebuilt from its stripe.
-    let stripe = group.coding().and_then(|facts| Some((facts.stripe_of(chunk.chunk)?.0, &facts.coding)));
+    let stripe =
+        group.coding().and_then(|facts| Some((facts.stripe_of(chunk.chunk)?.0, &facts.coding)));
     let source = match choose_source(chunk, view, leases) {
         Err(WaitReason::NoSource) if stripe.is_some() => None,
         source => Some(source?),
@@ -432,7 +492,8 @@ fn next_copy(
 
 /// Creates an order to copy a chunk, grants its lease, and returns it with the sending node.
 ///
-/// `live_replicas` decides whether the order is urgent. For a shard, pass the equivalent number of replicas.
+/// `live_replicas` decides whether the order is urgent. For a shard, pass the equivalent number of
+/// replicas.
 pub(super) fn order_copy(
     chunk: &ChunkFacts,
     live_replicas: u32,
@@ -445,18 +506,28 @@ pub(super) fn order_copy(
     let sender = view.nodes.get(&source).ok_or(WaitReason::NoSource)?;
     let receiver = view.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
 
-    let copy = CopyOrder { target, incarnation: receiver.incarnation, drops: receiver.drops, replaces, reason };
+    let copy = CopyOrder {
+        target,
+        incarnation: receiver.incarnation,
+        drops: receiver.drops,
+        replaces,
+        reason,
+    };
     let process = NodeProcess { node: source, incarnation: sender.incarnation };
     leases.grant_copy(chunk.chunk, chunk.epoch, process, &copy, u64::from(chunk.length), view.now);
 
     let is_urgent = live_replicas < 2 && !reason.is_move();
     let ChunkFacts { chunk, epoch, checksum, .. } = *chunk;
-    Ok((source, OrderTask::Copy { chunk, epoch, checksum, address: receiver.address, copy, is_urgent }))
+    Ok((
+        source,
+        OrderTask::Copy { chunk, epoch, checksum, address: receiver.address, copy, is_urgent },
+    ))
 }
 
 /// Chooses the node that sends a replica, among the live holders that are below their limit.
 ///
-/// Prefers a verified replica, then the least busy node. A node whose last copy did not arrive is used only if there is no other.
+/// Prefers a verified replica, then the least busy node. A node whose last copy did not arrive is
+/// used only if there is no other.
 pub(super) fn choose_source(
     chunk: &ChunkFacts,
     view: &ClusterView<'_>,
@@ -469,7 +540,8 @@ pub(super) fn choose_source(
 
     let is_doubted = |copy: &CopyFacts| leases.is_doubted(chunk.chunk, copy.node, view.now);
     let all_doubted = candidates.iter().all(|copy| is_doubted(copy));
-    let can_send = |workload: NodeWorkload| has_capacity(workload.sends, workload.sent_bytes, chunk.length);
+    let can_send =
+        |workload: NodeWorkload| has_capacity(workload.sends, workload.sent_bytes, chunk.length);
 
     candidates
         .into_iter()
@@ -481,7 +553,8 @@ pub(super) fn choose_source(
 
 /// Returns true if a node's repair limits allow another order of `length` bytes.
 ///
-/// The node already works on `orders` orders with a total of `bytes` bytes. A single order is always allowed, whatever its size.
+/// The node already works on `orders` orders with a total of `bytes` bytes. A single order is
+/// always allowed, whatever its size.
 pub(super) fn has_capacity(orders: usize, bytes: u64, length: u32) -> bool {
     let bytes_fit = bytes.saturating_add(u64::from(length)) <= REPAIR_BYTES_PER_NODE_MAX;
     orders == 0 || (orders < REPAIR_COPIES_PER_NODE_MAX && bytes_fit)
@@ -497,16 +570,21 @@ pub(super) fn readable_replicas<'c>(
 }
 
 /// Returns true if `node` is alive and has not failed with this chunk recently.
-fn can_read(node: NodeId, chunk: &ChunkFacts, view: &ClusterView<'_>, leases: &OrderLeases) -> bool {
+fn can_read(
+    node: NodeId,
+    chunk: &ChunkFacts,
+    view: &ClusterView<'_>,
+    leases: &OrderLeases,
+) -> bool {
     let is_alive = view.nodes.get(&node).is_some_and(|node| node.health == Health::Alive);
     is_alive && !leases.is_avoided(chunk.chunk, node, view.now)
 }
 
 /// Chooses the node that receives a new replica.
 ///
-/// The node is in the best failure domain, even if the chunk has to wait for it. Only a chunk with a single replica does not wait.
-/// Nodes with more free space are more likely. The choice is pseudorandom and depends on the chunk, so that a new leader tends to
-/// choose the same node.
+/// The node is in the best failure domain, even if the chunk has to wait for it. Only a chunk with
+/// a single replica does not wait. Nodes with more free space are more likely. The choice is
+/// pseudorandom and depends on the chunk, so that a new leader tends to choose the same node.
 fn choose_target(
     chunk: &ChunkFacts,
     temporary_replicas: TemporaryReplicaRule,
@@ -514,12 +592,15 @@ fn choose_target(
     leases: &OrderLeases,
 ) -> Result<NodeId, WaitReason> {
     let holders = chunk.copies.iter().filter(|copy| copy.counts).map(|copy| copy.node);
-    let excluded_nodes: Vec<NodeId> = holders.chain(leases.unfit_targets(chunk.chunk, view.now)).collect();
+    let excluded_nodes: Vec<NodeId> =
+        holders.chain(leases.unfit_targets(chunk.chunk, view.now)).collect();
 
     // Replicas that are still being copied occupy their failure domains too.
     let mut used_domains = chunk.domains(view.nodes);
-    let receivers =
-        leases.of_chunk(chunk.chunk, chunk.epoch).map(|(target, _)| target).filter(|node| !chunk.is_on(*node));
+    let receivers = leases
+        .of_chunk(chunk.chunk, chunk.epoch)
+        .map(|(target, _)| target)
+        .filter(|node| !chunk.is_on(*node));
     used_domains.extend(receivers.filter_map(|node| Some(view.nodes.get(&node)?.domains)));
 
     let is_urgent = chunk.live(view.nodes) < 2;
@@ -567,11 +648,18 @@ fn choose_target(
 /// Returns true if a node accepts replicas, and has free space for another `length` bytes.
 pub(super) fn can_store(node: &NodeFacts, workload: NodeWorkload, length: u32) -> bool {
     let available_bytes = node.available_bytes.saturating_sub(workload.taken_bytes);
-    node.health == Health::Alive && node.takes_chunks && node.mode.stays() && available_bytes >= u64::from(length)
+    node.health == Health::Alive
+        && node.takes_chunks
+        && node.mode.stays()
+        && available_bytes >= u64::from(length)
 }
 
 /// Describes a node for placement, taking the replicas that it is receiving into account.
-pub(super) fn placement_candidate(node: NodeId, facts: &NodeFacts, workload: NodeWorkload) -> PlacementCandidate {
+pub(super) fn placement_candidate(
+    node: NodeId,
+    facts: &NodeFacts,
+    workload: NodeWorkload,
+) -> PlacementCandidate {
     PlacementCandidate {
         node,
         available_bytes: facts.available_bytes.saturating_sub(workload.taken_bytes),
@@ -599,13 +687,19 @@ pub(super) fn replica_to_replace(
     view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> (Option<NodeId>, CopyReason) {
-    let is_being_replaced =
-        |node: NodeId| leases.of_chunk(chunk.chunk, chunk.epoch).any(|(_, replaces)| replaces == Some(node));
-    let candidates = chunk.copies.iter().filter(|copy| !copy.stays(view.nodes) && !is_being_replaced(copy.node));
+    let is_being_replaced = |node: NodeId| {
+        leases.of_chunk(chunk.chunk, chunk.epoch).any(|(_, replaces)| replaces == Some(node))
+    };
+    let candidates =
+        chunk.copies.iter().filter(|copy| !copy.stays(view.nodes) && !is_being_replaced(copy.node));
 
-    // Replace lost replicas first, then draining ones, and last the ones whose nodes are expected back.
-    let is_expected_back = |copy: &CopyFacts| copy.returns(view.nodes) || copy.is_awaited(view.nodes);
-    match candidates.min_by_key(|copy| (is_expected_back(copy), copy.is_live(view.nodes), !copy.counts, copy.node)) {
+    // Replace lost replicas first, then draining ones, and last the ones whose nodes are expected
+    // back.
+    let is_expected_back =
+        |copy: &CopyFacts| copy.returns(view.nodes) || copy.is_awaited(view.nodes);
+    match candidates.min_by_key(|copy| {
+        (is_expected_back(copy), copy.is_live(view.nodes), !copy.counts, copy.node)
+    }) {
         Some(copy) if copy.is_live(view.nodes) => (Some(copy.node), CopyReason::Drain),
         Some(copy) if copy.counts => (Some(copy.node), CopyReason::NodeDead),
         Some(copy) => (Some(copy.node), CopyReason::StoreLost),
@@ -632,7 +726,13 @@ pub(super) fn verify(
         let is_below_limit = workload.verifies < REPAIR_VERIFIES_PER_NODE_MIN
             || has_capacity(workload.verifies, workload.verified_bytes, chunk.length);
         if is_below_limit && !leases.is_verifying(chunk.chunk, node) {
-            leases.grant_verify(chunk.chunk, node, facts.incarnation, u64::from(chunk.length), view.now);
+            leases.grant_verify(
+                chunk.chunk,
+                node,
+                facts.incarnation,
+                u64::from(chunk.length),
+                view.now,
+            );
             let ChunkFacts { chunk, epoch, checksum, .. } = *chunk;
             orders.push((node, OrderTask::Verify { chunk, epoch, checksum }));
         }

@@ -1,13 +1,15 @@
 //! Selects the groups of chunks that the leader checks next for missing replicas.
 //!
-//! The metadata indexes the groups that may be missing replicas ([`ScanRange`]). The leader reads these groups page by page and
-//! repeatedly: the first time without pauses, so that a new leader soon knows all losses, and later a page at a time.
-//! Scans take turns, so that a long one does not delay others.
+//! The metadata indexes the groups that may be missing replicas ([`ScanRange`]). The leader reads
+//! these groups page by page and repeatedly: the first time without pauses, so that a new leader
+//! soon knows all losses, and later a page at a time. Scans take turns, so that a long one does not
+//! delay others.
 //!
-//! In addition, the leader slowly scans all groups. This is an audit: it finds missing index entries, which are bugs. It
-//! also finds replicas to check again because their node has restarted.
+//! In addition, the leader slowly scans all groups. This is an audit: it finds missing index
+//! entries, which are bugs. It also finds replicas to check again because their node has restarted.
 //!
-//! While chunks may be confined to one host, the leader also searches all groups for them, until a whole search finds none.
+//! While chunks may be confined to one host, the leader also searches all groups for them, until a
+//! whole search finds none.
 
 use super::{GroupFacts, GroupNeeds, HostLayout, KnownNodes, RepairBacklog, SpreadSummary};
 use crate::id::NodeId;
@@ -28,7 +30,8 @@ pub enum ScanRange {
     Needing(RecordedNeed),
     /// All groups.
     All,
-    /// The search for chunks that are confined to one host. It reads all groups, because no index has these chunks.
+    /// The search for chunks that are confined to one host. It reads all groups, because no index
+    /// has these chunks.
     Confined,
 }
 
@@ -60,7 +63,8 @@ pub struct GroupScan {
 #[derive(Clone, Debug)]
 pub struct ScanSchedule {
     scans: BTreeMap<ScanRange, ScanProgress>,
-    /// How often each node's data directory was replaced, at the last call of [`ScanSchedule::observe`].
+    /// How often each node's data directory was replaced, at the last call of
+    /// [`ScanSchedule::observe`].
     generations: BTreeMap<NodeId, u32>,
     /// Number of pages that were read.
     pages: u64,
@@ -91,7 +95,10 @@ struct ScanProgress {
 impl ScanRange {
     /// Returns true if this scan finds chunks with too few replicas.
     fn finds_losses(self) -> bool {
-        !matches!(self, ScanRange::Needing(RecordedNeed::Checks) | ScanRange::All | ScanRange::Confined)
+        !matches!(
+            self,
+            ScanRange::Needing(RecordedNeed::Checks) | ScanRange::All | ScanRange::Confined
+        )
     }
 }
 
@@ -116,19 +123,22 @@ impl Default for ScanSchedule {
 impl ScanSchedule {
     /// Schedules scans for the nodes whose replicas need to be replaced.
     ///
-    /// These nodes died, began to drain, replaced their data directory or were removed since the last call.
+    /// These nodes died, began to drain, replaced their data directory or were removed since the
+    /// last call.
     pub fn observe(&mut self, nodes: &KnownNodes) {
-        let is_dead_or_draining =
-            |node: &NodeId| nodes.get(node).is_some_and(|node| node.health == Health::Dead || !node.mode.stays());
-        self.scans.retain(|range, _| !matches!(range, ScanRange::OnNode(node) if !is_dead_or_draining(node)));
+        let is_dead_or_draining = |node: &NodeId| {
+            nodes.get(node).is_some_and(|node| node.health == Health::Dead || !node.mode.stays())
+        };
+        self.scans.retain(
+            |range, _| !matches!(range, ScanRange::OnNode(node) if !is_dead_or_draining(node)),
+        );
         for node in nodes.keys().filter(|node| is_dead_or_draining(node)) {
             self.scans.entry(ScanRange::OnNode(*node)).or_default();
         }
 
-        let has_lost_store = self
-            .generations
-            .iter()
-            .any(|(node, generation)| nodes.get(node).is_none_or(|node| node.generation != *generation));
+        let has_lost_store = self.generations.iter().any(|(node, generation)| {
+            nodes.get(node).is_none_or(|node| node.generation != *generation)
+        });
         if has_lost_store {
             self.restart(ScanRange::OnReplacedStores);
         }
@@ -149,12 +159,14 @@ impl ScanSchedule {
         self.layout = layout;
     }
 
-    /// Records what a group needs. Call this for the groups of a page before [`ScanSchedule::read`].
+    /// Records what a group needs. Call this for the groups of a page before
+    /// [`ScanSchedule::read`].
     pub fn note(&mut self, group: &GroupFacts, needs: &GroupNeeds) {
         self.found_single_in_this_audit |= group.replication == 1 && group.is_stored();
 
         if needs.chunks_confined > 0 {
-            // Keep the search running: the backlog may drop the group, and no index would find it again.
+            // Keep the search running: the backlog may drop the group, and no index would find it
+            // again.
             self.scans.entry(ScanRange::Confined).or_default();
             self.found_confined = true;
         }
@@ -162,7 +174,8 @@ impl ScanSchedule {
 
     /// Makes the search for confined chunks due now, unless repair already has enough of them.
     ///
-    /// The first pass of the search is always due. Returns true if the caller should read the next page without a pause.
+    /// The first pass of the search is always due. Returns true if the caller should read the next
+    /// page without a pause.
     pub fn hurry_confined(&mut self, backlog: &RepairBacklog) -> bool {
         let is_idle = backlog.confined() == 0 && !backlog.is_full();
         let Some(search) = self.scans.get_mut(&ScanRange::Confined) else { return false };
@@ -181,7 +194,8 @@ impl ScanSchedule {
     pub fn spread(&self, layout: &HostLayout, backlog: &RepairBacklog) -> SpreadSummary {
         SpreadSummary {
             confined: backlog.confined(),
-            is_checked: !self.scans.contains_key(&ScanRange::Confined) && !layout.may_have_confined(&self.layout),
+            is_checked: !self.scans.contains_key(&ScanRange::Confined)
+                && !layout.may_have_confined(&self.layout),
             has_single_copies: self.found_single_in_last_audit || self.found_single_in_this_audit,
         }
     }
@@ -197,10 +211,14 @@ impl ScanSchedule {
     /// Returns the next page of groups to read, or `None` if no page is due.
     #[must_use]
     pub fn next(&self, now: Duration) -> Option<GroupScan> {
-        // The first pass of a scan for missing replicas has priority. Otherwise the scans take turns.
+        // The first pass of a scan for missing replicas has priority. Otherwise the scans take
+        // turns.
         let due_scans = self.scans.iter().filter(|(_, progress)| progress.due <= now);
-        let is_urgent = |range: &ScanRange, progress: &ScanProgress| range.finds_losses() && progress.ended.is_none();
-        let next = due_scans.min_by_key(|(range, progress)| (!is_urgent(range, progress), progress.turn));
+        let is_urgent = |range: &ScanRange, progress: &ScanProgress| {
+            range.finds_losses() && progress.ended.is_none()
+        };
+        let next =
+            due_scans.min_by_key(|(range, progress)| (!is_urgent(range, progress), progress.turn));
 
         next.map(|(range, progress)| GroupScan {
             range: *range,
@@ -209,10 +227,13 @@ impl ScanSchedule {
         })
     }
 
-    /// Records that a page was read. `next` is where the scan continues, or `None` if it has reached its end.
+    /// Records that a page was read. `next` is where the scan continues, or `None` if it has
+    /// reached its end.
     pub fn read(&mut self, page: &GroupScan, next: Option<ScanCursor>, now: Duration) {
         // Ignore the page if its scan ended or restarted while it was being read.
-        let is_next = |progress: &&mut ScanProgress| progress.number == page.number && progress.after == page.after;
+        let is_next = |progress: &&mut ScanProgress| {
+            progress.number == page.number && progress.after == page.after
+        };
         let Some(progress) = self.scans.get_mut(&page.range).filter(is_next) else { return };
 
         self.pages += 1;
@@ -239,7 +260,8 @@ impl ScanSchedule {
 
     /// Returns the time since which every scan for missing replicas has completed a pass.
     ///
-    /// Returns `None` if a scan is still in its first pass, because this leader is new, or a node has just died or replaced its data directory.
+    /// Returns `None` if a scan is still in its first pass, because this leader is new, or a node
+    /// has just died or replaced its data directory.
     #[must_use]
     pub fn swept(&self) -> Option<Duration> {
         let scans = self.scans.iter().filter(|(range, _)| range.finds_losses());

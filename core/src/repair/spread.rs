@@ -1,10 +1,12 @@
 //! Finds the chunks that have all their replicas on one host.
 //!
-//! A chunk is *confined* if it has all its replicas, two or more, on a single host, although the cluster has another host.
-//! Repair adds a replica on another host. The [`Balancer`](super::Balancer) then deletes the surplus replica.
+//! A chunk is *confined* if it has all its replicas, two or more, on a single host, although the
+//! cluster has another host. Repair adds a replica on another host. The
+//! [`Balancer`](super::Balancer) then deletes the surplus replica.
 //!
-//! No index has these chunks, because a change of the nodes confines them without changing their records. So the leader reads all
-//! groups after its election, and after each change of the [`HostLayout`] that can confine chunks.
+//! No index has these chunks, because a change of the nodes confines them without changing their
+//! records. So the leader reads all groups after its election, and after each change of the
+//! [`HostLayout`] that can confine chunks.
 
 use super::{ChunkFacts, KnownNodes};
 use crate::id::NodeId;
@@ -21,14 +23,17 @@ impl ChunkFacts {
     #[must_use]
     pub fn is_confined(&self, replication: u8, nodes: &KnownNodes) -> bool {
         let replicas = self.copies.iter().filter(|copy| copy.is_live(nodes));
-        let mut hosts = replicas.filter_map(|copy| Some(DomainKind::Host.of(nodes.get(&copy.node)?.domains)));
+        let mut hosts =
+            replicas.filter_map(|copy| Some(DomainKind::Host.of(nodes.get(&copy.node)?.domains)));
         let Some(host) = hosts.next() else { return false };
         if replication <= 1 || hosts.any(|other| other != host) {
             return false;
         }
 
         self.live(nodes) >= u32::from(replication)
-            && nodes.values().any(|node| node.mode.stays() && DomainKind::Host.of(node.domains) != host)
+            && nodes
+                .values()
+                .any(|node| node.mode.stays() && DomainKind::Host.of(node.domains) != host)
     }
 }
 
@@ -36,7 +41,8 @@ impl ChunkFacts {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostLayout {
     nodes: BTreeMap<NodeId, NodeHost>,
-    /// The cluster setting `write_domains_max`. While it is low, uploads can create confined chunks.
+    /// The cluster setting `write_domains_max`. While it is low, uploads can create confined
+    /// chunks.
     write_domains_max: u64,
 }
 
@@ -52,25 +58,30 @@ impl HostLayout {
     /// Creates the layout of all storage nodes that are not removed.
     ///
     /// Each node comes with its domains, and with whether it stays in the cluster.
-    pub fn new(nodes: impl IntoIterator<Item = (NodeId, Domains, bool)>, write_domains_max: u64) -> HostLayout {
-        let nodes = nodes
-            .into_iter()
-            .map(|(node, domains, stays)| (node, NodeHost { host: DomainKind::Host.of(domains), stays }));
+    pub fn new(
+        nodes: impl IntoIterator<Item = (NodeId, Domains, bool)>,
+        write_domains_max: u64,
+    ) -> HostLayout {
+        let nodes = nodes.into_iter().map(|(node, domains, stays)| {
+            (node, NodeHost { host: DomainKind::Host.of(domains), stays })
+        });
         HostLayout { nodes: nodes.collect(), write_domains_max }
     }
 
     /// Returns true if there are several hosts, and one of them has several nodes.
     fn can_confine(&self) -> bool {
         let all_hosts: BTreeSet<_> = self.nodes.values().map(|node| node.host).collect();
-        let staying_hosts: BTreeSet<_> = self.nodes.values().filter(|node| node.stays).map(|node| node.host).collect();
+        let staying_hosts: BTreeSet<_> =
+            self.nodes.values().filter(|node| node.stays).map(|node| node.host).collect();
         staying_hosts.len() > 1 && all_hosts.len() < self.nodes.len()
     }
 
     /// Returns true if the change from the layout `before` may have confined more chunks.
     #[must_use]
     pub fn may_have_confined(&self, before: &HostLayout) -> bool {
-        let has_moved =
-            |(node, new): (&NodeId, &NodeHost)| before.nodes.get(node).is_some_and(|old| old.host != new.host);
+        let has_moved = |(node, new): (&NodeId, &NodeHost)| {
+            before.nodes.get(node).is_some_and(|old| old.host != new.host)
+        };
 
         self.can_confine()
             && (!before.can_confine()
@@ -84,7 +95,8 @@ impl HostLayout {
 pub struct SpreadSummary {
     /// Number of confined chunks in the backlog.
     pub confined: u64,
-    /// True if a complete search found no confined chunk, and no layout change can have confined one since.
+    /// True if a complete search found no confined chunk, and no layout change can have confined
+    /// one since.
     pub is_checked: bool,
     /// True if the running or the previous audit found a file with a replication of one.
     pub has_single_copies: bool,

@@ -2,7 +2,8 @@
 
 use super::{ChunkFacts, CopyFacts, GroupFacts, KnownNodes, NodeFacts};
 use crate::erasure::{
-    Coding, CodingStage, GroupShape, Holder, LIKE_COPIES, Margin, SpreadLimit, Stripe, can_replace_stripe, margin,
+    Coding, CodingStage, GroupShape, Holder, LIKE_COPIES, Margin, SpreadLimit, Stripe,
+    can_replace_stripe, margin,
 };
 use crate::id::{ChunkId, GroupIndex, NodeId};
 use crate::limit::CHUNK_BYTES_MAX;
@@ -47,14 +48,16 @@ pub struct StripeFacts {
 pub struct ChunkWorth {
     /// The number of replicas that the chunk has.
     ///
-    /// For a shard, this is the number of replicas that would survive as many disk failures as its stripe. It is below `wanted` while
-    /// the stripe is degraded, and zero if the chunk cannot be read.
+    /// For a shard, this is the number of replicas that would survive as many disk failures as its
+    /// stripe. It is below `wanted` while the stripe is degraded, and zero if the chunk cannot be
+    /// read.
     pub copies: u32,
     /// The number of replicas that the chunk should have.
     pub wanted: u32,
 }
 
-/// A filter of nodes: returns the failure domains of a node if its replicas count, and otherwise `None`.
+/// A filter of nodes: returns the failure domains of a node if its replicas count, and otherwise
+/// `None`.
 pub(super) type Usable<'u> = &'u dyn Fn(NodeId) -> Option<Domains>;
 
 impl ChunkWorth {
@@ -68,7 +71,8 @@ impl ChunkWorth {
 impl CodingFacts {
     /// Arranges the chunks of a data group and its parity group into stripes.
     ///
-    /// `chunks` are from one of the two groups, and `partner_chunks` from the other. Returns `None` if a shard is missing.
+    /// `chunks` are from one of the two groups, and `partner_chunks` from the other. Returns `None`
+    /// if a shard is missing.
     #[must_use]
     pub fn new(
         coding: Coding,
@@ -77,11 +81,16 @@ impl CodingFacts {
         chunks: &[ChunkFacts],
         partner_chunks: &[ChunkFacts],
     ) -> Option<CodingFacts> {
-        let find_chunk = |index| chunks.iter().chain(partner_chunks).find(|facts| facts.chunk.index == index).cloned();
+        let find_chunk = |index| {
+            chunks.iter().chain(partner_chunks).find(|facts| facts.chunk.index == index).cloned()
+        };
 
         let mut stripes = Vec::new();
         for stripe in coding.shape.stripes(group) {
-            let shards = stripe.shards().map(|shard| find_chunk(stripe.chunk(shard))).collect::<Option<_>>()?;
+            let shards = stripe
+                .shards()
+                .map(|shard| find_chunk(stripe.chunk(shard)))
+                .collect::<Option<_>>()?;
             stripes.push(StripeFacts { stripe, shards });
         }
         Some(CodingFacts { coding, limit, stripes })
@@ -107,7 +116,9 @@ impl ChunkFacts {
     /// Returns the usable nodes that have a valid replica for which `filter` is true.
     fn holders(&self, filter: impl Fn(&CopyFacts) -> bool, usable: Usable<'_>) -> Vec<Holder> {
         let copies = self.copies.iter().filter(|copy| copy.counts && filter(copy));
-        copies.filter_map(|copy| Some(Holder { node: copy.node, domains: usable(copy.node)? })).collect()
+        copies
+            .filter_map(|copy| Some(Holder { node: copy.node, domains: usable(copy.node)? }))
+            .collect()
     }
 }
 
@@ -119,7 +130,10 @@ impl StripeFacts {
 
     /// Returns for each shard the holders that are in service and have verified their replica.
     pub(super) fn verified_holders(&self, nodes: &KnownNodes) -> Vec<Vec<Holder>> {
-        self.shards.iter().map(|shard| shard.holders(|copy| copy.verified, &in_service(nodes))).collect()
+        self.shards
+            .iter()
+            .map(|shard| shard.holders(|copy| copy.verified, &in_service(nodes)))
+            .collect()
     }
 
     /// Returns the lowest number of disks whose loss makes one of the data chunks unreadable.
@@ -137,10 +151,20 @@ impl StripeFacts {
     /// Returns true if every data chunk has enough replicas to do without parity.
     ///
     /// Only replicas that are in service and pass `filter` count. See [`can_replace_stripe`].
-    pub(super) fn has_copies(&self, replication: u8, nodes: &KnownNodes, filter: fn(&CopyFacts) -> bool) -> bool {
+    pub(super) fn has_copies(
+        &self,
+        replication: u8,
+        nodes: &KnownNodes,
+        filter: fn(&CopyFacts) -> bool,
+    ) -> bool {
         let all_holders = self.holders(&nodes_where(nodes, |_| true)).concat();
-        self.data()
-            .all(|chunk| can_replace_stripe(&chunk.holders(filter, &in_service(nodes)), replication, &all_holders))
+        self.data().all(|chunk| {
+            can_replace_stripe(
+                &chunk.holders(filter, &in_service(nodes)),
+                replication,
+                &all_holders,
+            )
+        })
     }
 
     /// Returns true if each shard has a disk of its own, and some shards have extra replicas.
@@ -152,7 +176,12 @@ impl StripeFacts {
     }
 
     /// Returns true if replicas must be verified or deleted before the stripe's stage is complete.
-    pub(super) fn needs_checks(&self, stage: CodingStage, replication: u8, nodes: &KnownNodes) -> bool {
+    pub(super) fn needs_checks(
+        &self,
+        stage: CodingStage,
+        replication: u8,
+        nodes: &KnownNodes,
+    ) -> bool {
         let has_copy = |shard: &ChunkFacts| shard.in_service(nodes).next().is_some();
 
         match stage {
@@ -195,7 +224,8 @@ impl GroupFacts {
     /// A parity chunk counts like the worst data chunk of its stripe.
     #[must_use]
     pub fn worth(&self, chunk: &ChunkFacts, usable: Usable<'_>) -> ChunkWorth {
-        // Without parity, just count the replicas. That is cheaper than `margin`, and this code runs for every chunk in the cluster.
+        // Without parity, just count the replicas. That is cheaper than `margin`, and this code
+        // runs for every chunk in the cluster.
         let copies = chunk.count(|copy| copy.counts && usable(copy.node).is_some());
         let without_parity = ChunkWorth { copies, wanted: self.replication.into() };
         let Some(facts) = self.coding() else { return without_parity };
@@ -213,14 +243,17 @@ impl GroupFacts {
         let is_healthy = match facts.coding.stage {
             CodingStage::Building => is_replicated,
             CodingStage::Coded => is_spread(),
-            CodingStage::Leaving => is_replicated || (self.replication <= LIKE_COPIES && is_spread()),
+            CodingStage::Leaving => {
+                is_replicated || (self.replication <= LIKE_COPIES && is_spread())
+            }
         };
         let goal = u32::from(if self.is_coded() { LIKE_COPIES } else { self.replication });
         if is_healthy {
             return ChunkWorth { copies: goal, wanted: goal };
         }
 
-        // Cap a degraded chunk's worth below the goal, but not at zero, which would mean unreadable.
+        // Cap a degraded chunk's worth below the goal, but not at zero, which would mean
+        // unreadable.
         let equivalent_replicas = self.margin(chunk, usable).map_or(0, |margin| margin.disks + 1);
         ChunkWorth { copies: equivalent_replicas.min(goal.max(2) - 1), wanted: goal }
     }
@@ -233,7 +266,10 @@ impl GroupFacts {
 }
 
 /// Returns a [`Usable`] filter that selects the nodes for which `predicate` is true.
-fn nodes_where(nodes: &KnownNodes, predicate: fn(&NodeFacts) -> bool) -> impl Fn(NodeId) -> Option<Domains> {
+fn nodes_where(
+    nodes: &KnownNodes,
+    predicate: fn(&NodeFacts) -> bool,
+) -> impl Fn(NodeId) -> Option<Domains> {
     move |node| nodes.get(&node).filter(|facts| predicate(facts)).map(|facts| facts.domains)
 }
 
@@ -261,7 +297,9 @@ pub(super) fn least_limit(nodes: &KnownNodes) -> SpreadLimit {
 
 /// Returns the domains of the nodes that have free space for a shard.
 pub(super) fn with_space(nodes: &KnownNodes) -> impl Iterator<Item = Domains> {
-    let has_space = |node: &&NodeFacts| node.takes_moves() && node.available_bytes >= u64::from(CHUNK_BYTES_MAX);
+    let has_space = |node: &&NodeFacts| {
+        node.takes_moves() && node.available_bytes >= u64::from(CHUNK_BYTES_MAX)
+    };
     nodes.values().filter(has_space).map(|node| node.domains)
 }
 

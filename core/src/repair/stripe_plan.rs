@@ -1,18 +1,20 @@
 //! Plans the orders that give each shard of a stripe a disk of its own.
 //!
-//! One rule covers new parity, dead disks and drains. As many shards as possible are assigned to disks that already hold them. Each
-//! remaining shard is sent to a disk that meets the spread limit: it is copied if a holder responds, and rebuilt from the stripe
-//! otherwise. If no disk meets the limit, a shard without any replica gets a *temporary replica* next to other shards.
+//! One rule covers new parity, dead disks and drains. As many shards as possible are assigned to
+//! disks that already hold them. Each remaining shard is sent to a disk that meets the spread
+//! limit: it is copied if a holder responds, and rebuilt from the stripe otherwise. If no disk
+//! meets the limit, a shard without any replica gets a *temporary replica* next to other shards.
 
 use super::lease::{NodeProcess, NodeWorkload};
 use super::plan::{
-    Destination, can_store, choose_source, has_capacity, order_copy, placement_candidate, readable_replicas,
-    replica_to_replace, seed, verify,
+    Destination, can_store, choose_source, has_capacity, order_copy, placement_candidate,
+    readable_replicas, replica_to_replace, seed, verify,
 };
 use super::stripe::{StripeFacts, in_service, least_limit, live, needs_six_hosts, strictest_limit};
 use super::temporary_replica::has_plenty_of_space;
 use super::{
-    ChunkFacts, ClusterView, CopyFacts, GroupFacts, NodeFacts, OrderLeases, RepairPlan, WaitReason, WaitingChunk,
+    ChunkFacts, ClusterView, CopyFacts, GroupFacts, NodeFacts, OrderLeases, RepairPlan, WaitReason,
+    WaitingChunk,
 };
 use crate::erasure::{Coding, CodingStage, Holder, SpreadLimit, margin};
 use crate::id::NodeId;
@@ -57,9 +59,12 @@ impl StripeNeed<'_> {
     /// Adds an order or a reason to wait to `plan` for each shard that lacks a disk of its own.
     pub fn plan(&self, view: &ClusterView<'_>, leases: &mut OrderLeases, plan: &mut RepairPlan) {
         let is_building = self.coding.stage == CodingStage::Building;
-        // A coded stripe gets the strictest limit only once it has extra replicas. This way the balancer starts to spread it, within the rebalancing budget, and repair only finishes the job.
+        // A coded stripe gets the strictest limit only once it has extra replicas. This way the
+        // balancer starts to spread it, within the rebalancing budget, and repair only finishes the
+        // job.
         let is_spreading = is_building || self.stripe.has_further_copies(view.nodes);
-        let limit = if is_spreading { strictest_limit(view.nodes) } else { least_limit(view.nodes) };
+        let limit =
+            if is_spreading { strictest_limit(view.nodes) } else { least_limit(view.nodes) };
 
         let live_holders = self.stripe.holders(&live(view.nodes));
         let holders = self.expected_holders(view, leases);
@@ -71,21 +76,27 @@ impl StripeNeed<'_> {
         indexes.sort_by_key(|index| live_holders[*index].len());
         for index in indexes {
             let shard = &self.stripe.shards[index];
-            let is_live_on =
-                |node: NodeId| shard.is_on(node) && live_holders[index].iter().any(|holder| holder.node == node);
-            let is_under_way = |node| leases.of_chunk(shard.chunk, shard.epoch).any(|(target, _)| target == node);
+            let is_live_on = |node: NodeId| {
+                shard.is_on(node) && live_holders[index].iter().any(|holder| holder.node == node)
+            };
+            let is_under_way =
+                |node| leases.of_chunk(shard.chunk, shard.epoch).any(|(target, _)| target == node);
             let is_confirmed = is_confirmed(shard, &self.coding);
 
             let order = match layout.assignments[index].map(|holder| holder.node) {
                 Some(node) if is_live_on(node) && is_confirmed => continue,
                 _ if !view.listened => Err(WaitReason::Listening),
                 Some(node) if is_under_way(node) => Err(WaitReason::UnderWay),
-                // This parity was found after a recovery, and is not confirmed. Order another host to compute it.
+                // This parity was found after a recovery, and is not confirmed. Order another host
+                // to compute it.
                 Some(target) if !is_confirmed => {
-                    let destination = Destination { target, replaces: None, reason: CopyReason::TooFew };
+                    let destination =
+                        Destination { target, replaces: None, reason: CopyReason::TooFew };
                     self.send(shard, destination, view, leases)
                 }
-                Some(node) if view.nodes.get(&node).is_some_and(|facts| facts.is_awaited) => Err(WaitReason::HostAway),
+                Some(node) if view.nodes.get(&node).is_some_and(|facts| facts.is_awaited) => {
+                    Err(WaitReason::HostAway)
+                }
                 Some(_) => Err(WaitReason::Maintenance),
                 None if margin(&live_holders, index).is_none() => {
                     let is_bad = shard.copies.iter().any(|copy| copy.bad.is_some());
@@ -99,7 +110,9 @@ impl StripeNeed<'_> {
 
             match order {
                 Ok(order) => plan.orders.push(order),
-                Err(why) => plan.held_back.push(WaitingChunk { chunk: shard.chunk, missing: 1, why }),
+                Err(why) => {
+                    plan.held_back.push(WaitingChunk { chunk: shard.chunk, missing: 1, why })
+                }
             }
         }
     }
@@ -116,13 +129,19 @@ impl StripeNeed<'_> {
         leases: &mut OrderLeases,
     ) -> Result<(NodeId, OrderTask), WaitReason> {
         let shard = &self.stripe.shards[index];
-        let ShardTarget { holder, is_temporary } = self.choose_target(index, layout, view, leases)?;
+        let ShardTarget { holder, is_temporary } =
+            self.choose_target(index, layout, view, leases)?;
 
-        let (replaces, reason) =
-            if is_move { (None, CopyReason::Misplaced) } else { replica_to_replace(shard, view, leases) };
-        // A temporary replica leaves the lost replica on record, so that a new leader still finds the stripe.
+        let (replaces, reason) = if is_move {
+            (None, CopyReason::Misplaced)
+        } else {
+            replica_to_replace(shard, view, leases)
+        };
+        // A temporary replica leaves the lost replica on record, so that a new leader still finds
+        // the stripe.
         let replaces = if is_temporary { None } else { replaces };
-        let order = self.send(shard, Destination { target: holder.node, replaces, reason }, view, leases)?;
+        let order =
+            self.send(shard, Destination { target: holder.node, replaces, reason }, view, leases)?;
 
         layout.holders[index].push(holder);
         if !is_temporary {
@@ -133,18 +152,25 @@ impl StripeNeed<'_> {
 
     /// Returns for each shard the nodes that have it or will have it, best first.
     ///
-    /// The order is: holders that stay, targets of running orders, and offline holders that are expected back. Offline holders are left
-    /// out if a coded stripe has lost any shard for good.
+    /// The order is: holders that stay, targets of running orders, and offline holders that are
+    /// expected back. Offline holders are left out if a coded stripe has lost any shard for good.
     fn expected_holders(&self, view: &ClusterView<'_>, leases: &OrderLeases) -> Vec<Vec<Holder>> {
         let is_offline = |copy: &CopyFacts| copy.returns(view.nodes) || copy.is_awaited(view.nodes);
-        let has_copy =
-            |shard: &ChunkFacts| shard.copies.iter().any(|copy| copy.is_live(view.nodes) || is_offline(copy));
-        let may_wait = self.coding.stage == CodingStage::Building || self.stripe.shards.iter().all(has_copy);
+        let has_copy = |shard: &ChunkFacts| {
+            shard.copies.iter().any(|copy| copy.is_live(view.nodes) || is_offline(copy))
+        };
+        let may_wait =
+            self.coding.stage == CodingStage::Building || self.stripe.shards.iter().all(has_copy);
 
         let holders_of = |shard: &ChunkFacts| {
-            let staying_nodes = shard.copies.iter().filter(|copy| copy.stays(view.nodes)).map(|copy| copy.node);
+            let staying_nodes =
+                shard.copies.iter().filter(|copy| copy.stays(view.nodes)).map(|copy| copy.node);
             let receivers = leases.of_chunk(shard.chunk, shard.epoch).map(|(target, _)| target);
-            let offline_nodes = shard.copies.iter().filter(|copy| may_wait && is_offline(copy)).map(|copy| copy.node);
+            let offline_nodes = shard
+                .copies
+                .iter()
+                .filter(|copy| may_wait && is_offline(copy))
+                .map(|copy| copy.node);
             let holder = |node| Some(Holder { node, domains: view.nodes.get(&node)?.domains });
             staying_nodes.chain(receivers).chain(offline_nodes).filter_map(holder).collect()
         };
@@ -164,24 +190,30 @@ impl StripeNeed<'_> {
         let mut candidates: Vec<_> = leases
             .with_workloads(view.nodes)
             .filter(|(node, facts, workload)| {
-                can_store(facts, *workload, shard.length) && !shard.is_on(*node) && !unfit_nodes.contains(node)
+                can_store(facts, *workload, shard.length)
+                    && !shard.is_on(*node)
+                    && !unfit_nodes.contains(node)
             })
             .collect();
 
-        // While six hosts have free space, a shard on a draining node waits for a host of its own. A lost shard cannot wait.
+        // While six hosts have free space, a shard on a draining node waits for a host of its own.
+        // A lost shard cannot wait.
         let has_no_holder = layout.holders[index].is_empty();
         let is_draining = has_no_holder && shard.live(view.nodes) > 0;
         let needs_own_host = is_draining && needs_six_hosts(view.nodes);
         let limit = if needs_own_host { layout.limit.one_per_host() } else { layout.limit };
 
         // Keep the nodes that meet the limit. If there is none, fall back to a temporary replica.
-        let mut used_domains: Vec<Domains> = layout.assignments.iter().flatten().map(|holder| holder.domains).collect();
+        let mut used_domains: Vec<Domains> =
+            layout.assignments.iter().flatten().map(|holder| holder.domains).collect();
         let meets_limit = |node: NodeId, domains: Domains| {
             layout.assignments.iter().flatten().all(|holder| holder.node != node)
                 && limit.allows(domains, &used_domains)
         };
-        let is_temporary = !candidates.iter().any(|(node, facts, _)| meets_limit(*node, facts.domains));
-        let may_be_temporary = self.coding.stage == CodingStage::Coded && has_no_holder && !needs_own_host;
+        let is_temporary =
+            !candidates.iter().any(|(node, facts, _)| meets_limit(*node, facts.domains));
+        let may_be_temporary =
+            self.coding.stage == CodingStage::Coded && has_no_holder && !needs_own_host;
         if !is_temporary {
             candidates.retain(|(node, facts, _)| meets_limit(*node, facts.domains));
         } else if !may_be_temporary || candidates.is_empty() {
@@ -189,13 +221,18 @@ impl StripeNeed<'_> {
         } else {
             used_domains = layout.holders.iter().flatten().map(|holder| holder.domains).collect();
 
-            // Delay the temporary replica and leave free space for uploads, unless one more disk failure would lose data.
-            if margin(&self.stripe.holders(&live(view.nodes)), index).is_some_and(|margin| margin.disks > 0) {
+            // Delay the temporary replica and leave free space for uploads, unless one more disk
+            // failure would lose data.
+            if margin(&self.stripe.holders(&live(view.nodes)), index)
+                .is_some_and(|margin| margin.disks > 0)
+            {
                 if self.waited < Duration::from_millis(STAND_IN_DELAY_MS) {
                     return Err(WaitReason::HostAwaited);
                 }
                 let length = u64::from(shard.length);
-                candidates.retain(|(_, facts, workload)| has_plenty_of_space(facts, workload.taken_bytes + length));
+                candidates.retain(|(_, facts, workload)| {
+                    has_plenty_of_space(facts, workload.taken_bytes + length)
+                });
             }
         }
 
@@ -208,17 +245,28 @@ impl StripeNeed<'_> {
             };
             (!facts.is_reachable, shards_on_disk, facts.domains.overlap(&used_domains))
         };
-        let best_rank =
-            candidates.iter().map(|(node, facts, _)| rank(*node, facts)).min().ok_or(WaitReason::HostsTooFull)?;
-        let can_receive = |workload: NodeWorkload| has_capacity(workload.takes, workload.taken_bytes, shard.length);
+        let best_rank = candidates
+            .iter()
+            .map(|(node, facts, _)| rank(*node, facts))
+            .min()
+            .ok_or(WaitReason::HostsTooFull)?;
+        let can_receive = |workload: NodeWorkload| {
+            has_capacity(workload.takes, workload.taken_bytes, shard.length)
+        };
         let best_candidates: Vec<_> = candidates
             .into_iter()
-            .filter(|(node, facts, workload)| rank(*node, facts) == best_rank && can_receive(*workload))
+            .filter(|(node, facts, workload)| {
+                rank(*node, facts) == best_rank && can_receive(*workload)
+            })
             .map(|(node, facts, workload)| placement_candidate(node, facts, workload))
             .collect();
 
-        let node = placement::choose_one(&best_candidates, seed(shard)).ok_or(WaitReason::TargetsBusy)?;
-        Ok(ShardTarget { holder: Holder { node, domains: view.nodes[&node].domains }, is_temporary })
+        let node =
+            placement::choose_one(&best_candidates, seed(shard)).ok_or(WaitReason::TargetsBusy)?;
+        Ok(ShardTarget {
+            holder: Holder { node, domains: view.nodes[&node].domains },
+            is_temporary,
+        })
     }
 
     /// Orders a copy of a shard, or a rebuild if no node can send it.
@@ -237,9 +285,14 @@ impl StripeNeed<'_> {
 
         let may_copy = is_confirmed(shard, &self.coding);
         match choose_source(shard, view, leases) {
-            Ok(source) if may_copy => {
-                order_copy(shard, self.stripe.least_worth(view.nodes), source, destination, view, leases)
-            }
+            Ok(source) if may_copy => order_copy(
+                shard,
+                self.stripe.least_worth(view.nodes),
+                source,
+                destination,
+                view,
+                leases,
+            ),
             Err(WaitReason::SourcesBusy) if may_copy => Err(WaitReason::SourcesBusy),
             _ => order_rebuild(self.stripe, &self.coding, shard, destination, view, leases),
         }
@@ -262,19 +315,35 @@ pub(super) fn order_rebuild(
 ) -> Result<(NodeId, OrderTask), WaitReason> {
     let Destination { target, replaces, reason } = destination;
 
-    // Compute unconfirmed parity from the data chunks only, so that the result does not depend on the encoder.
-    let is_input =
-        |other: &ChunkFacts| other.chunk != shard.chunk && (is_confirmed(shard, coding) || !other.is_parity());
+    // Compute unconfirmed parity from the data chunks only, so that the result does not depend on
+    // the encoder.
+    let is_input = |other: &ChunkFacts| {
+        other.chunk != shard.chunk && (is_confirmed(shard, coding) || !other.is_parity())
+    };
     let sources = sources(stripe, is_input, view, leases).ok_or(WaitReason::NoSource)?;
     let rebuilder = choose_rebuilder(shard, coding, target, &sources, view, leases)?;
 
     let receiver = view.nodes.get(&target).ok_or(WaitReason::NoTarget)?;
-    let copy = CopyOrder { target, incarnation: receiver.incarnation, drops: receiver.drops, replaces, reason };
+    let copy = CopyOrder {
+        target,
+        incarnation: receiver.incarnation,
+        drops: receiver.drops,
+        replaces,
+        reason,
+    };
     let ChunkFacts { chunk, epoch, checksum, length, .. } = *shard;
     leases.grant_rebuild(chunk, epoch, rebuilder, &copy, length.into(), view.now);
 
     let is_urgent = stripe.least_worth(view.nodes) < 2;
-    let task = OrderTask::Rebuild { chunk, epoch, checksum, address: receiver.address, copy, is_urgent, sources };
+    let task = OrderTask::Rebuild {
+        chunk,
+        epoch,
+        checksum,
+        address: receiver.address,
+        copy,
+        is_urgent,
+        sources,
+    };
     Ok((rebuilder.node, task))
 }
 
@@ -289,7 +358,8 @@ fn choose_rebuilder(
 ) -> Result<NodeProcess, WaitReason> {
     // The encoder's host cannot confirm its own parity.
     let host = |node: &NodeFacts| DomainKind::Host.of(node.domains);
-    let excluded_host = if is_confirmed(shard, coding) { None } else { view.nodes.get(&coding.encoder).map(host) };
+    let excluded_host =
+        if is_confirmed(shard, coding) { None } else { view.nodes.get(&coding.encoder).map(host) };
     let eligible_nodes = view.nodes.iter().filter(|(node, facts)| {
         facts.health == Health::Alive
             && **node != target
@@ -299,13 +369,18 @@ fn choose_rebuilder(
 
     // Prefer nodes that have not failed to send this shard, then nodes that hold the most inputs.
     let rank = |node: NodeId| {
-        let is_local = |source: &&ShardSource| source.holders.iter().any(|holder| holder.node == node);
-        (leases.is_doubted(shard.chunk, node, view.now), Reverse(sources.shards.iter().filter(is_local).count()))
+        let is_local =
+            |source: &&ShardSource| source.holders.iter().any(|holder| holder.node == node);
+        (
+            leases.is_doubted(shard.chunk, node, view.now),
+            Reverse(sources.shards.iter().filter(is_local).count()),
+        )
     };
     let candidates: Vec<_> = eligible_nodes.map(|(node, _)| (*node, rank(*node))).collect();
     let best_rank = candidates.iter().map(|(_, rank)| *rank).min().ok_or(WaitReason::NoSource)?;
 
-    let can_send = |workload: NodeWorkload| has_capacity(workload.sends, workload.sent_bytes, shard.length);
+    let can_send =
+        |workload: NodeWorkload| has_capacity(workload.sends, workload.sent_bytes, shard.length);
     let (node, _) = candidates
         .into_iter()
         .filter(|(node, rank)| *rank == best_rank && can_send(leases.busy(*node)))
@@ -321,14 +396,21 @@ pub(super) fn sources(
     view: &ClusterView<'_>,
     leases: &OrderLeases,
 ) -> Option<StripeSources> {
-    let address =
-        |copy: &CopyFacts| Some(NodeAddress { node: copy.node, address: view.nodes.get(&copy.node)?.address });
+    let address = |copy: &CopyFacts| {
+        Some(NodeAddress { node: copy.node, address: view.nodes.get(&copy.node)?.address })
+    };
 
     let mut shards = Vec::new();
     for (shard, chunk) in stripe.stripe.shards().zip(&stripe.shards) {
-        let holders: Vec<_> = readable_replicas(chunk, view, leases).filter_map(address).take(HOLDERS_MAX).collect();
+        let holders: Vec<_> =
+            readable_replicas(chunk, view, leases).filter_map(address).take(HOLDERS_MAX).collect();
         if is_input(chunk) && !holders.is_empty() {
-            shards.push(ShardSource { shard: shard as u8, epoch: chunk.epoch, checksum: chunk.checksum, holders });
+            shards.push(ShardSource {
+                shard: shard as u8,
+                epoch: chunk.epoch,
+                checksum: chunk.checksum,
+                holders,
+            });
         }
     }
 
@@ -340,7 +422,8 @@ pub(super) fn sources(
 
 /// Adds verify orders for the stripes of a group.
 ///
-/// The replicas that stay must be verified before others are deleted. Bad replicas are checked too, as they may be readable again.
+/// The replicas that stay must be verified before others are deleted. Bad replicas are checked too,
+/// as they may be readable again.
 pub(super) fn verify_stripes(
     group: &GroupFacts,
     view: &ClusterView<'_>,
@@ -361,15 +444,24 @@ pub(super) fn verify_stripes(
         let all_assigned = assignments.iter().all(Option::is_some);
 
         for (shard, assignment) in stripe.shards.iter().zip(assignments) {
-            let is_assigned = |copy: &CopyFacts| assignment.is_some_and(|holder| holder.node == copy.node);
+            let is_assigned =
+                |copy: &CopyFacts| assignment.is_some_and(|holder| holder.node == copy.node);
             let may_stay = |copy: &CopyFacts| match facts.coding.stage {
                 CodingStage::Leaving => !shard.is_parity(),
                 CodingStage::Building => all_assigned && is_assigned(copy),
                 // After a move, verify both replicas, so that the balancer can keep either.
                 CodingStage::Coded => is_assigned(copy) || !is_newly_coded(stripe),
             };
-            let copies = shard.copies.iter().filter(|copy| copy.bad.is_some() || (needs_checks && may_stay(copy)));
-            verify(&ChunkFacts { copies: copies.copied().collect(), ..*shard }, view, leases, &mut plan.orders);
+            let copies = shard
+                .copies
+                .iter()
+                .filter(|copy| copy.bad.is_some() || (needs_checks && may_stay(copy)));
+            verify(
+                &ChunkFacts { copies: copies.copied().collect(), ..*shard },
+                view,
+                leases,
+                &mut plan.orders,
+            );
         }
     }
 }

@@ -1,8 +1,10 @@
-//! Decides when repair puts a replica on a host that already has one, because another host is dead or full.
+//! Decides when repair puts a replica on a host that already has one, because another host is dead
+//! or full.
 //!
-//! Such a *temporary replica* protects only against the loss of a disk, and moves when the other host is back. If all chunks got
-//! one at once, the remaining hosts would fill up and refuse uploads. So temporary replicas are made after a delay, and only on nodes
-//! that are less than half full. A chunk with a single replica does not wait.
+//! Such a *temporary replica* protects only against the loss of a disk, and moves when the other
+//! host is back. If all chunks got one at once, the remaining hosts would fill up and refuse
+//! uploads. So temporary replicas are made after a delay, and only on nodes that are less than half
+//! full. A chunk with a single replica does not wait.
 
 use super::fill::Fill;
 use super::{ChunkFacts, KnownNodes, NodeFacts, WaitReason};
@@ -20,7 +22,8 @@ pub(super) struct TemporaryReplicaRule {
     pub hosts: usize,
     /// How long the chunk has been waiting for repair.
     pub waited: Duration,
-    /// True if the chunk has enough replicas, and only needs one on another host. A temporary replica would not help.
+    /// True if the chunk has enough replicas, and only needs one on another host. A temporary
+    /// replica would not help.
     pub only_spreads: bool,
 }
 
@@ -33,24 +36,31 @@ impl TemporaryReplicaRule {
     }
 
     /// Returns why `chunk` cannot get a temporary replica now, or `None` if it can.
-    pub fn wait(self, chunk: &ChunkFacts, used_domains: &[Domains], nodes: &KnownNodes) -> Option<WaitReason> {
+    pub fn wait(
+        self,
+        chunk: &ChunkFacts,
+        used_domains: &[Domains],
+        nodes: &KnownNodes,
+    ) -> Option<WaitReason> {
         if self.only_spreads {
             return Some(WaitReason::NoTarget);
         }
 
-        // Do not let a temporary replica complete the chunk if its only other host is draining. The drain would then finish, and leave
-        // the chunk on too few hosts.
+        // Do not let a temporary replica complete the chunk if its only other host is draining. The
+        // drain would then finish, and leave the chunk on too few hosts.
         let live_replicas = chunk.copies.iter().filter(|copy| copy.is_live(nodes));
         let live_domains = live_replicas.filter_map(|copy| Some(nodes.get(&copy.node)?.domains));
         let all_domains: Vec<Domains> = live_domains.chain(used_domains.iter().copied()).collect();
-        let hosts_needed = DomainKind::Host.count(&all_domains).min(write_quorum(self.replication).into());
+        let hosts_needed =
+            DomainKind::Host.count(&all_domains).min(write_quorum(self.replication).into());
         let is_last_missing = used_domains.len() + 1 >= usize::from(self.replication);
         if is_last_missing && DomainKind::Host.count(used_domains) < hosts_needed {
             return Some(WaitReason::NoTarget);
         }
 
         let can_wait = used_domains.len().max(chunk.live(nodes) as usize) >= 2;
-        (can_wait && self.waited < Duration::from_millis(STAND_IN_DELAY_MS)).then_some(WaitReason::HostAwaited)
+        (can_wait && self.waited < Duration::from_millis(STAND_IN_DELAY_MS))
+            .then_some(WaitReason::HostAwaited)
     }
 }
 

@@ -65,19 +65,30 @@ fn chunk(blob: u64, index: u32, copies: &[CopyFacts]) -> ChunkFacts {
     }
 }
 
-/// Returns a group of a visible file with replication factor 3, and the time since which it needs repair.
+/// Returns a group of a visible file with replication factor 3, and the time since which it needs
+/// repair.
 ///
 /// That time is zero, an hour before [`plan_for`] runs.
 fn group(blob: u64, chunks: Vec<ChunkFacts>) -> (GroupFacts, Duration) {
     let blob = BlobNumber(blob);
     let group = GroupIndex(0);
-    let facts =
-        GroupFacts { blob, group, replication: 3, purpose: FileStatus::Visible, chunks, parity: Default::default() };
+    let facts = GroupFacts {
+        blob,
+        group,
+        replication: 3,
+        purpose: FileStatus::Visible,
+        chunks,
+        parity: Default::default(),
+    };
     (facts, Duration::ZERO)
 }
 
 /// Runs the planner at the time [`HOUR`], as a leader that already knows the nodes' health.
-fn plan_for(groups: &[(GroupFacts, Duration)], nodes: &KnownNodes, leases: &mut OrderLeases) -> RepairPlan {
+fn plan_for(
+    groups: &[(GroupFacts, Duration)],
+    nodes: &KnownNodes,
+    leases: &mut OrderLeases,
+) -> RepairPlan {
     let view = ClusterView { nodes, listened: true, now: HOUR, time: ClusterTime(3_600_000) };
     plan(groups, &view, leases)
 }
@@ -93,7 +104,9 @@ struct PlannedCopy {
 /// Returns the copy orders of a plan.
 fn copies(plan: &RepairPlan) -> Vec<PlannedCopy> {
     let copy = |(source, task): &(NodeId, OrderTask)| match task {
-        OrderTask::Copy { chunk, copy, .. } => Some(PlannedCopy { source: *source, chunk: *chunk, order: *copy }),
+        OrderTask::Copy { chunk, copy, .. } => {
+            Some(PlannedCopy { source: *source, chunk: *chunk, order: *copy })
+        }
         OrderTask::Verify { .. } | OrderTask::Rebuild { .. } | OrderTask::Encode { .. } => None,
     };
     plan.orders.iter().filter_map(copy).collect()

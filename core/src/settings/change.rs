@@ -52,15 +52,21 @@ impl FromStr for SettingChange {
     type Err = InvalidSettingChange;
 
     fn from_str(text: &str) -> Result<Self, InvalidSettingChange> {
-        let (key, value) = text.split_once('=').ok_or_else(|| InvalidSettingChange::NoValue(text.to_owned()))?;
+        let (key, value) =
+            text.split_once('=').ok_or_else(|| InvalidSettingChange::NoValue(text.to_owned()))?;
         let key = key.trim();
         let value = value.trim();
 
         let setting = CLUSTER_SETTINGS.iter().find(|setting| setting.name == key);
-        let setting = setting.ok_or_else(|| InvalidSettingChange::Unknown { key: key.to_owned() })?;
+        let setting =
+            setting.ok_or_else(|| InvalidSettingChange::Unknown { key: key.to_owned() })?;
 
-        let number = setting.read(value).filter(|value| (setting.min..=setting.max).contains(value));
-        let value = number.ok_or_else(|| InvalidSettingChange::Value { key: setting.key, value: value.to_owned() })?;
+        let number =
+            setting.read(value).filter(|value| (setting.min..=setting.max).contains(value));
+        let value = number.ok_or_else(|| InvalidSettingChange::Value {
+            key: setting.key,
+            value: value.to_owned(),
+        })?;
         Ok(SettingChange { key: setting.key, value })
     }
 }

@@ -28,7 +28,8 @@ pub enum SettingKey {
     TokenLifetimeMs,
     /// The time for which deleted files can be restored: [`ClusterSettings::delete_grace_ms`].
     DeleteGraceMs,
-    /// The time in which each storage node reads all its chunks once: [`ClusterSettings::scrub_period_ms`].
+    /// The time in which each storage node reads all its chunks once:
+    /// [`ClusterSettings::scrub_period_ms`].
     ScrubPeriodMs,
     /// The share of time for repair while clients are active: [`ClusterSettings::repair_share`].
     RepairShare,
@@ -78,7 +79,8 @@ pub struct ClusterSetting {
     pub min: u64,
     /// The maximum value of the setting.
     pub max: u64,
-    /// Explains how the value must relate to other settings or to the cluster, if there is such a rule.
+    /// Explains how the value must relate to other settings or to the cluster, if there is such a
+    /// rule.
     pub relation: Option<&'static str>,
     /// Explains in one line what the setting does.
     pub about: &'static str,
@@ -89,7 +91,8 @@ pub struct ClusterSetting {
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
 /// Descriptions of the user-visible cluster settings, in the order of [`SettingKey`].
-pub const CLUSTER_SETTINGS: &[ClusterSetting] = ALL_SETTINGS.split_at(SettingKey::TrialNoteMax as usize).0;
+pub const CLUSTER_SETTINGS: &[ClusterSetting] =
+    ALL_SETTINGS.split_at(SettingKey::TrialNoteMax as usize).0;
 
 /// [`CLUSTER_SETTINGS`], followed by the test setting of [`FormatLevel::TRIAL`].
 pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
@@ -120,7 +123,8 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 100,
         max: HOUR_MS,
         relation: Some("at least twice heartbeat_interval_ms"),
-        about: "time without a heartbeat after which a storage node is suspect and gets no new work",
+        about: "time without a heartbeat after which a storage node is suspect and gets no new \
+                work",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -130,14 +134,16 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 150,
         max: 24 * HOUR_MS,
         relation: Some("at least suspect_after_ms plus heartbeat_interval_ms"),
-        about: "time without a heartbeat after which a storage node is dead and its copies do not count",
+        about: "time without a heartbeat after which a storage node is dead and its copies do not \
+                count",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
         key: SettingKey::UploadExpiryMs,
         name: "upload_expiry_ms",
         unit: SettingUnit::Milliseconds,
-        // An upload must outlast its pending replication, which takes up to `PENDING_COPY_WITHIN_MS`.
+        // An upload must outlast its pending replication, which takes up to
+        // `PENDING_COPY_WITHIN_MS`.
         min: HOUR_MS / 4,
         max: 30 * 24 * HOUR_MS,
         relation: None,
@@ -158,11 +164,13 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         key: SettingKey::TokenLifetimeMs,
         name: "token_lifetime_ms",
         unit: SettingUnit::Milliseconds,
-        // A token must outlast pending replication (ten minutes) plus the lag of a new leader's clock (five minutes).
+        // A token must outlast pending replication (ten minutes) plus the lag of a new leader's
+        // clock (five minutes).
         min: HOUR_MS / 4,
         max: 30 * 24 * HOUR_MS,
         relation: None,
-        about: "time for which a client can write to storage nodes without asking the metadata leader again",
+        about: "time for which a client can write to storage nodes without asking the metadata \
+                leader again",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -193,7 +201,8 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 1,
         max: 100,
         relation: None,
-        about: "how much repair a storage node does while clients use it, in percent; 100 for no pauses",
+        about: "how much repair a storage node does while clients use it, in percent; 100 for no \
+                pauses",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -203,7 +212,8 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 0,
         max: 1 << 20,
         relation: None,
-        about: "MiB per second that each disk sends or receives to balance nodes and failure domains; 0 moves nothing",
+        about: "MiB per second that each disk sends or receives to balance nodes and failure \
+                domains; 0 moves nothing",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -223,7 +233,8 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 0,
         max: 1 << 30,
         relation: None,
-        about: "damaged chunks and read errors within a day after which a storage node is drained; 0 for never",
+        about: "damaged chunks and read errors within a day after which a storage node is \
+                drained; 0 for never",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -233,7 +244,8 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 1,
         max: REPLICATION_MAX as u64,
         relation: None,
-        about: "an acknowledgement needs at most this many hosts, racks or zones; with 1, the loss of one host can lose files",
+        about: "an acknowledgement needs at most this many hosts, racks or zones; with 1, the \
+                loss of one host can lose files",
         level: FormatLevel::FIRST,
     },
     ClusterSetting {
@@ -253,7 +265,8 @@ pub(super) const ALL_SETTINGS: &[ClusterSetting] = &[
         min: 0,
         max: 24 * HOUR_MS,
         relation: None,
-        about: "time for which repair waits for a host that seems to reboot; absences within an hour add up",
+        about: "time for which repair waits for a host that seems to reboot; absences within an \
+                hour add up",
         level: FormatLevel::SECOND,
     },
     ClusterSetting {
@@ -332,7 +345,8 @@ impl ClusterSetting {
         }
     }
 
-    /// Parses a value of this setting, or returns `None` if the text is not valid. A time needs a unit.
+    /// Parses a value of this setting, or returns `None` if the text is not valid. A time needs a
+    /// unit.
     #[must_use]
     pub fn read(&self, text: &str) -> Option<u64> {
         match self.unit {
@@ -394,7 +408,8 @@ impl ClusterSettings {
     pub(super) fn set(&mut self, key: SettingKey, value: u64) -> Result<(), InvalidSettings> {
         match key {
             SettingKey::Replication => {
-                self.replication = u8::try_from(value).map_err(|_| InvalidSettings::OutOfBounds { key, value })?;
+                self.replication =
+                    u8::try_from(value).map_err(|_| InvalidSettings::OutOfBounds { key, value })?;
             }
             SettingKey::HeartbeatIntervalMs => self.heartbeat_interval_ms = value,
             SettingKey::SuspectAfterMs => self.suspect_after_ms = value,
@@ -423,15 +438,19 @@ impl ClusterSettings {
 
 /// Converts the settings to their stored form.
 ///
-/// The settings of the first format level are always listed, so that they do not depend on the reader's defaults. A newer setting is
-/// listed only if it differs from its default, so that old and new builds write the same bytes until then. Its default is
-/// therefore part of the format.
+/// The settings of the first format level are always listed, so that they do not depend on the
+/// reader's defaults. A newer setting is listed only if it differs from its default, so that old
+/// and new builds write the same bytes until then. Its default is therefore part of the format.
 impl From<ClusterSettings> for Vec<(u16, u64)> {
     fn from(settings: ClusterSettings) -> Vec<(u16, u64)> {
         let is_listed = |setting: &&ClusterSetting| {
             setting.level == FormatLevel::FIRST || settings.get(setting.key) != setting.default()
         };
-        ALL_SETTINGS.iter().filter(is_listed).map(|setting| (setting.key as u16, settings.get(setting.key))).collect()
+        ALL_SETTINGS
+            .iter()
+            .filter(is_listed)
+            .map(|setting| (setting.key as u16, settings.get(setting.key)))
+            .collect()
     }
 }
 

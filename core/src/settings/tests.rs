@@ -20,8 +20,17 @@ fn the_table_has_every_setting_in_the_order_of_the_keys() {
 
     for (position, setting) in table::ALL_SETTINGS.iter().enumerate() {
         assert_eq!(setting.key as usize, position);
-        assert!(debug_text.contains(&format!("{}: {}", setting.name, setting.default())), "{}", setting.name);
-        assert_eq!(setting.read(&setting.shown(setting.max)), Some(setting.max), "{}", setting.name);
+        assert!(
+            debug_text.contains(&format!("{}: {}", setting.name, setting.default())),
+            "{}",
+            setting.name
+        );
+        assert_eq!(
+            setting.read(&setting.shown(setting.max)),
+            Some(setting.max),
+            "{}",
+            setting.name
+        );
         assert!((setting.min..=setting.max).contains(&setting.default()), "{}", setting.name);
         assert_eq!(setting.unit == SettingUnit::Milliseconds, setting.name.ends_with("_ms"));
     }
@@ -34,7 +43,8 @@ fn each_setting_is_set_and_read_by_its_key() {
         settings.set(setting.key, value).unwrap();
     }
 
-    let values: Vec<u64> = table::ALL_SETTINGS.iter().map(|setting| settings.get(setting.key)).collect();
+    let values: Vec<u64> =
+        table::ALL_SETTINGS.iter().map(|setting| settings.get(setting.key)).collect();
     assert_eq!(values, (1..=table::ALL_SETTINGS.len() as u64).collect::<Vec<_>>());
 }
 
@@ -73,7 +83,11 @@ fn contradicting_settings_are_refused_with_the_keys_and_the_fix() {
 #[test]
 fn several_changes_are_judged_together() {
     let settings = ClusterSettings::default();
-    let slower = [change("heartbeat_interval_ms=30s"), change("suspect_after_ms=2min"), change("dead_after_ms=1h")];
+    let slower = [
+        change("heartbeat_interval_ms=30s"),
+        change("suspect_after_ms=2min"),
+        change("dead_after_ms=1h"),
+    ];
     let changed = settings.changed(&slower).unwrap();
     assert_eq!(
         (changed.heartbeat_interval_ms, changed.suspect_after_ms, changed.dead_after_ms),
@@ -93,8 +107,11 @@ fn several_changes_are_judged_together() {
 #[test]
 fn a_change_applies_the_longer_time_outs_until_nodes_know_it() {
     let old = ClusterSettings { dead_after_ms: 20_000, ..ClusterSettings::default() };
-    let new =
-        old.changed(&[change("heartbeat_interval_ms=1s"), change("suspect_after_ms=2s"), change("dead_after_ms=1min")]);
+    let new = old.changed(&[
+        change("heartbeat_interval_ms=1s"),
+        change("suspect_after_ms=2s"),
+        change("dead_after_ms=1min"),
+    ]);
 
     let lenient = new.as_ref().unwrap().lenient(&old);
     assert_eq!((lenient.suspect_after_ms, lenient.dead_after_ms), (10_000, 60_000));
@@ -114,7 +131,9 @@ fn changes_are_parsed_as_users_type_them() {
         "{}",
         error_of("replicas=3")
     );
-    for text in ["replication=9", "replication=0", "replication=-1", "replication=3s", "replication="] {
+    for text in
+        ["replication=9", "replication=0", "replication=-1", "replication=3s", "replication="]
+    {
         assert!(
             error_of(text).contains("replication cannot be") && error_of(text).contains("1 to 8"),
             "{}",
@@ -128,13 +147,19 @@ fn changes_are_parsed_as_users_type_them() {
         "heartbeat_interval_ms=10ms",
         "heartbeat_interval_ms=2h",
     ] {
-        assert!(error_of(text).contains("with ms, s, min, h or d, from 50 ms to 1 min"), "{}", error_of(text));
+        assert!(
+            error_of(text).contains("with ms, s, min, h or d, from 50 ms to 1 min"),
+            "{}",
+            error_of(text)
+        );
     }
 }
 
 #[test]
 fn times_parse_their_own_text_form() {
-    for (value, text) in [(0, "0 ms"), (999, "999 ms"), (90_000, "90 s"), (60_000, "1 min"), (86_400_000, "24 h")] {
+    for (value, text) in
+        [(0, "0 ms"), (999, "999 ms"), (90_000, "90 s"), (60_000, "1 min"), (86_400_000, "24 h")]
+    {
         assert_eq!(Milliseconds(value).to_string(), text);
         assert_eq!(text.parse(), Ok(Milliseconds(value)));
     }
@@ -152,7 +177,8 @@ fn a_list_from_another_build_has_defaults_for_absent_settings_and_loses_unknown_
     let changed = ClusterSettings { dead_after_ms: 77_000, ..ClusterSettings::default() };
     assert_eq!(decode(&encode(&changed)).ok(), Some(changed.clone()));
 
-    // Key 3 is `dead_after_ms`, and key 999 is unknown. Key 0 is `replication`, which cannot hold 256.
+    // Key 3 is `dead_after_ms`, and key 999 is unknown. Key 0 is `replication`, which cannot
+    // hold 256.
     assert_eq!(decode(&encode(&vec![(3_u16, 77_000_u64), (999, 5)])).ok(), Some(changed));
     assert!(decode::<ClusterSettings>(&encode(&vec![(0_u16, 256_u64)])).is_err());
 }

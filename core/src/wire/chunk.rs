@@ -1,17 +1,18 @@
 //! Chunk transfers between clients and storage nodes, and between storage nodes.
 //!
-//! **A write** is one stream. The sender starts with [`WriteChunk`] or [`WriteReplica`] and receives a [`WriteAnswer`].
-//! If the answer asks for the data, the sender sends `length` bytes and a [`WriteTrailer`], and receives the reply to
-//! its request. If a stream ends before its trailer, the write has failed and no data is kept.
+//! **A write** is one stream. The sender starts with [`WriteChunk`] or [`WriteReplica`] and
+//! receives a [`WriteAnswer`]. If the answer asks for the data, the sender sends `length` bytes and
+//! a [`WriteTrailer`], and receives the reply to its request. If a stream ends before its trailer,
+//! the write has failed and no data is kept.
 //!
-//! **A read** is one stream. The storage node answers [`ReadChunk`] with a [`ReadAnswer`], the data and a
-//! [`ReadTrailer`]. If a stream ends before its trailer, the read has failed.
+//! **A read** is one stream. The storage node answers [`ReadChunk`] with a [`ReadAnswer`], the data
+//! and a [`ReadTrailer`]. If a stream ends before its trailer, the read has failed.
 //!
 //! **A check** ([`CheckCopies`]) transfers no data: the storage node reads its replicas itself.
 //!
 //! While a storage node waits for a free slot, its disk or other nodes, it sends `Waiting` every
-//! [`STILL_WORKING_INTERVAL_MS`](crate::limit::STILL_WORKING_INTERVAL_MS), so that the other side can distinguish a
-//! slow node from a dead one.
+//! [`STILL_WORKING_INTERVAL_MS`](crate::limit::STILL_WORKING_INTERVAL_MS), so that the other side
+//! can distinguish a slow node from a dead one.
 
 use super::metadata::GroupPlacement;
 use crate::checksum::{ChunkSums, Digest};
@@ -28,7 +29,8 @@ pub struct WriteChunk {
     pub index: ChunkIndex,
     /// Number of data bytes that follow this message.
     pub length: u32,
-    /// How long the primary waits for a silent node, in milliseconds. The write then fails if the quorum needs that node.
+    /// How long the primary waits for a silent node, in milliseconds. The write then fails if the
+    /// quorum needs that node.
     pub patience_ms: u32,
 }
 
@@ -45,7 +47,8 @@ impl WriteChunk {
 pub struct WriteReplica {
     /// The id of the chunk to write.
     pub chunk: ChunkId,
-    /// The epoch in which the chunk is written. Each new assignment of storage nodes starts an epoch.
+    /// The epoch in which the chunk is written. Each new assignment of storage nodes starts an
+    /// epoch.
     pub epoch: Epoch,
     /// Number of data bytes that follow this message.
     pub length: u32,
@@ -56,7 +59,8 @@ pub struct WriteReplica {
 /// Proves that a storage node may send a replica to another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyPermit {
-    /// The chunk belongs to an upload. Both nodes are assigned to its group, and the sender is the primary of the chunk.
+    /// The chunk belongs to an upload. Both nodes are assigned to its group, and the sender is the
+    /// primary of the chunk.
     Upload {
         /// The name in the certificate of the client that uploads the chunk.
         client: String,
@@ -67,7 +71,8 @@ pub enum CopyPermit {
     Order {
         /// The chunk's checksum in the metadata.
         ///
-        /// The receiver checks the data against it, then reads its replica back and checks it again.
+        /// The receiver checks the data against it, then reads its replica back and checks it
+        /// again.
         checksum: Digest,
         /// The token from the order.
         token: Token,
@@ -144,11 +149,14 @@ pub struct ReplicaWritten {
 pub struct ReadChunk {
     /// The id of the chunk to read.
     pub chunk: ChunkId,
-    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
+    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
+    /// epoch.
     pub epoch: Epoch,
-    /// Offset in the chunk of the first byte to read. The node rounds it down to the start of a 64 KiB block.
+    /// Offset in the chunk of the first byte to read. The node rounds it down to the start of a
+    /// 64 KiB block.
     pub offset: u32,
-    /// Number of bytes to read. The node rounds the end up to the end of a 64 KiB block, or of the chunk.
+    /// Number of bytes to read. The node rounds the end up to the end of a 64 KiB block, or of the
+    /// chunk.
     pub length: u32,
     /// The read token for this node, issued by the metadata leader.
     pub token: Token,
@@ -168,13 +176,15 @@ pub enum ReadAnswer {
 pub struct FoundBytes {
     /// The checksums of the whole chunk, as stored on disk.
     pub sums: ChunkSums,
-    /// Offset in the chunk of the first data byte that follows. This is the start of a 64 KiB block.
+    /// Offset in the chunk of the first data byte that follows. This is the start of a 64 KiB
+    /// block.
     pub offset: u32,
     /// Number of data bytes that follow this message.
     pub length: u32,
 }
 
-/// The message after the data of a read. It confirms that all data passed the checks of the storage node.
+/// The message after the data of a read. It confirms that all data passed the checks of the storage
+/// node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadTrailer {
     /// Number of data bytes that were sent.
@@ -191,7 +201,8 @@ pub struct HeldChunks {
 /// The chunks of the requested group that the storage node has stored durably.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldChunkList {
-    /// The chunks, ordered by position. There are at most [`CHUNKS_PER_GROUP`](crate::limit::CHUNKS_PER_GROUP).
+    /// The chunks, ordered by position. There are at most
+    /// [`CHUNKS_PER_GROUP`](crate::limit::CHUNKS_PER_GROUP).
     pub chunks: Vec<HeldChunk>,
     /// One proof for each of `chunks`, in the same order, to show to the metadata leader.
     pub proofs: Vec<CopyProof>,
@@ -226,7 +237,8 @@ pub struct CheckCopies {
 pub struct RecordedCopy {
     /// The position of the chunk in its file, from zero.
     pub index: ChunkIndex,
-    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
+    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
+    /// epoch.
     pub epoch: Epoch,
 }
 
@@ -247,7 +259,8 @@ pub enum CopyState {
         /// The checksum of the chunk.
         checksum: Digest,
     },
-    /// The data does not match its checksums, or the disk cannot read it although it reads other chunks.
+    /// The data does not match its checksums, or the disk cannot read it although it reads other
+    /// chunks.
     Damaged,
     /// The node does not have the chunk.
     Missing,

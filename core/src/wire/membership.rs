@@ -1,7 +1,7 @@
 //! Messages between storage nodes and the metadata leader.
 //!
-//! Metadata nodes never connect to storage nodes. The leader gives work to a storage node with an [`Order`] in the
-//! reply to the node's heartbeat.
+//! Metadata nodes never connect to storage nodes. The leader gives work to a storage node with an
+//! [`Order`] in the reply to the node's heartbeat.
 
 pub use crate::model::replica::*;
 
@@ -11,7 +11,10 @@ use crate::checksum::Digest;
 use crate::erasure::Stripe;
 use crate::format::FormatLevel;
 use crate::id::GroupIndex;
-use crate::id::{BlobId, BlobNumber, BootId, ChunkId, ClusterId, ClusterIdentity, Epoch, Incarnation, NodeId, StoreId};
+use crate::id::{
+    BlobId, BlobNumber, BootId, ChunkId, ClusterId, ClusterIdentity, Epoch, Incarnation, NodeId,
+    StoreId,
+};
 use crate::location::Location;
 use crate::model::Revoked;
 use crate::settings::ClusterSettings;
@@ -71,7 +74,8 @@ pub struct Heartbeat {
     pub position: Option<SignedPosition>,
     /// The current load of the node.
     pub load: StorageLoad,
-    /// Up to [`crate::limit::REPORTS_PER_HEARTBEAT_MAX`] reports. The rest wait for the next heartbeat.
+    /// Up to [`crate::limit::REPORTS_PER_HEARTBEAT_MAX`] reports. The rest wait for the next
+    /// heartbeat.
     pub reports: Vec<Report>,
     /// True if the node is about to stop. It gets no new work from now on.
     pub leaving: bool,
@@ -83,7 +87,8 @@ pub struct Heartbeat {
     ///
     /// There are at most [`crate::limit::COPIES_AT_ONCE_MAX`].
     pub copying: Vec<(ChunkId, NodeId)>,
-    /// The node's position in the list of freed blobs. It has deleted all blobs before this position.
+    /// The node's position in the list of freed blobs. It has deleted all blobs before this
+    /// position.
     pub deleted_before: u64,
     /// True while the node is still deleting the last batch of freed blobs, and needs no new batch.
     pub is_deleting: bool,
@@ -98,7 +103,8 @@ pub struct Heartbeat {
 /// A storage node repeats the report until the leader accepts it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
-    /// Replicas of a chunk became durable after the client got its reply, or after the client disappeared.
+    /// Replicas of a chunk became durable after the client got its reply, or after the client
+    /// disappeared.
     Copies {
         /// The durable replicas.
         report: LateReport,
@@ -107,7 +113,8 @@ pub enum Report {
     },
     /// A chunk of an open upload was acknowledged.
     ///
-    /// The node reports it because an idle or suspended client may not do so for a long time. The report is ignored if the chunk is already recorded.
+    /// The node reports it because an idle or suspended client may not do so for a long time. The
+    /// report is ignored if the chunk is already recorded.
     Written {
         /// The durable replicas.
         report: LateReport,
@@ -125,7 +132,8 @@ pub enum Report {
     Damaged {
         /// The id of the damaged chunk.
         chunk: ChunkId,
-        /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
+        /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
+        /// epoch.
         epoch: Epoch,
     },
     /// The result of [`OrderTask::Encode`].
@@ -144,11 +152,13 @@ pub struct HeartbeatReply {
     pub cluster_time: ClusterTime,
     /// The committed log position. The node saves it, and sends it with later requests.
     pub position: SignedPosition,
-    /// Changes when an operator discards the chunks of other histories. The node then takes an inventory.
+    /// Changes when an operator discards the chunks of other histories. The node then takes an
+    /// inventory.
     pub discarded_before: BlobNumber,
     /// The metadata nodes of the cluster.
     pub members: Vec<NodeAddress>,
-    /// How many of the heartbeat's reports the leader accepted, from the first. The node resends the rest.
+    /// How many of the heartbeat's reports the leader accepted, from the first. The node resends
+    /// the rest.
     pub reports_taken: u32,
     /// New work for the storage node.
     pub orders: Vec<Order>,
@@ -160,19 +170,22 @@ pub struct HeartbeatReply {
     ///
     /// Absent if the node should not keep backups.
     pub backup_age_max_ms: Option<u64>,
-    /// The size of a metadata backup in bytes, or zero if unknown. Every storage node reserves this much space.
+    /// The size of a metadata backup in bytes, or zero if unknown. Every storage node reserves this
+    /// much space.
     pub backup_bytes: u64,
     /// The current settings of the cluster.
     pub settings: ClusterSettings,
     /// The node's surplus replicas. It must ask with [`DropCopies`] before it deletes them.
     pub surplus: Vec<InventoryRecord>,
-    /// The length of the revocation list. The node requests the entries that it lacks with [`FetchRevocations`].
+    /// The length of the revocation list. The node requests the entries that it lacks with
+    /// [`FetchRevocations`].
     pub revocations: u64,
     /// See [`Registered::level`].
     pub level: FormatLevel,
     /// True if some chunks have no usable replica.
     ///
-    /// A node that was offline then takes an inventory, because it may still have replicas that repair has replaced.
+    /// A node that was offline then takes an inventory, because it may still have replicas that
+    /// repair has replaced.
     pub lacks_chunks: crate::format::Added<2, bool>,
 }
 
@@ -214,7 +227,8 @@ pub struct SignedRevocations {
 impl SignedRevocations {
     /// Returns the bytes that a leader of `cluster` signs.
     ///
-    /// Their prefix differs from anything that TLS signs (RFC 8446, section 4.4.3), so neither signature can pass for the other.
+    /// Their prefix differs from anything that TLS signs (RFC 8446, section 4.4.3), so neither
+    /// signature can pass for the other.
     #[must_use]
     pub fn message(cluster: ClusterId, entries: &[Revoked]) -> Vec<u8> {
         crate::encoding::encode_after(b"dfs revocations\0", &(cluster, entries))
@@ -233,16 +247,19 @@ pub struct CertifiedSignature {
 /// A page of the metadata's list of freed blobs, which no file uses any more.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreedBlobs {
-    /// The blobs to delete, at most [`FREED_BLOBS_PER_HEARTBEAT_MAX`](crate::limit::FREED_BLOBS_PER_HEARTBEAT_MAX).
+    /// The blobs to delete, at most
+    /// [`FREED_BLOBS_PER_HEARTBEAT_MAX`](crate::limit::FREED_BLOBS_PER_HEARTBEAT_MAX).
     pub blobs: Vec<BlobId>,
-    /// The list position after these blobs. Once they are deleted, the node reports it as [`Heartbeat::deleted_before`].
+    /// The list position after these blobs. Once they are deleted, the node reports it as
+    /// [`Heartbeat::deleted_before`].
     pub next: u64,
 }
 
 /// Compares a page of the chunks on a node's disk with the replicas that the metadata records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckInventory {
-    /// The chunk after which `records` begins; absent if it begins with the first chunk on the disk.
+    /// The chunk after which `records` begins; absent if it begins with the first chunk on the
+    /// disk.
     pub after: Option<InventoryRecord>,
     /// All chunks on the disk that follow `after`, in their order, at most
     /// [`INVENTORY_PAGE_MAX`](crate::limit::INVENTORY_PAGE_MAX).
@@ -256,8 +273,8 @@ pub struct CheckInventory {
 pub struct CheckedInventory {
     /// The indexes in `records` of the chunks that no file can ever use. The node deletes them.
     pub garbage: Vec<u32>,
-    /// The indexes in `records` of the chunks that have enough other replicas. The node can ask with [`DropCopies`] whether
-    /// it may delete them.
+    /// The indexes in `records` of the chunks that have enough other replicas. The node can ask
+    /// with [`DropCopies`] whether it may delete them.
     pub surplus: Vec<u32>,
     /// The indexes in `records` of the chunks that the node should verify and report.
     ///
@@ -265,13 +282,16 @@ pub struct CheckedInventory {
     pub unverified: Vec<u32>,
     /// The replicas that the metadata counts on this node, but that are not in `records`.
     pub missing: Vec<InventoryRecord>,
-    /// The indexes in `records` of the chunks that may belong to files of another history of the metadata. They are kept.
+    /// The indexes in `records` of the chunks that may belong to files of another history of the
+    /// metadata. They are kept.
     pub unknown: Vec<u32>,
     /// True if a later inventory may find more to delete.
     ///
-    /// Either the leader could not look for surplus replicas, or some chunks may belong to small files that are not committed yet.
+    /// Either the leader could not look for surplus replicas, or some chunks may belong to small
+    /// files that are not committed yet.
     pub is_partial: bool,
-    /// The value of [`CopyOrder::drops`] to use when the node reports replicas that it found on its own disk.
+    /// The value of [`CopyOrder::drops`] to use when the node reports replicas that it found on its
+    /// own disk.
     pub drops: u32,
 }
 
@@ -280,7 +300,8 @@ pub struct CheckedInventory {
 pub struct CheckWrites {
     /// The chunks, at most [`INVENTORY_PAGE_MAX`](crate::limit::INVENTORY_PAGE_MAX).
     pub records: Vec<InventoryRecord>,
-    /// See [`Heartbeat::deleted_before`]. If a listed chunk belongs to such a blob, it arrived after the blob was deleted.
+    /// See [`Heartbeat::deleted_before`]. If a listed chunk belongs to such a blob, it arrived
+    /// after the blob was deleted.
     pub deleted_before: u64,
 }
 
@@ -333,7 +354,8 @@ pub enum OrderTask {
     Copy {
         /// The id of the chunk to copy.
         chunk: ChunkId,
-        /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
+        /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
+        /// epoch.
         epoch: Epoch,
         /// The checksum of the chunk. Both nodes check the data against it.
         checksum: Digest,
@@ -341,14 +363,16 @@ pub enum OrderTask {
         address: SocketAddr,
         /// The node that receives the replica, and the reason for the order.
         copy: CopyOrder,
-        /// True if the chunk has only one replica left. The copy is then not throttled in favour of clients.
+        /// True if the chunk has only one replica left. The copy is then not throttled in favour of
+        /// clients.
         is_urgent: bool,
     },
     /// Read this node's own replica of a chunk from disk, and check it.
     Verify {
         /// The id of the chunk to check.
         chunk: ChunkId,
-        /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
+        /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
+        /// epoch.
         epoch: Epoch,
         /// The expected checksum of the chunk.
         checksum: Digest,
@@ -412,9 +436,8 @@ impl OrderTask {
     #[must_use]
     pub fn key(&self) -> (ChunkId, Epoch, Option<CopyOrder>) {
         match self {
-            OrderTask::Copy { chunk, epoch, copy, .. } | OrderTask::Rebuild { chunk, epoch, copy, .. } => {
-                (*chunk, *epoch, Some(*copy))
-            }
+            OrderTask::Copy { chunk, epoch, copy, .. }
+            | OrderTask::Rebuild { chunk, epoch, copy, .. } => (*chunk, *epoch, Some(*copy)),
             OrderTask::Encode { chunk, .. } => (*chunk, Epoch(0), None),
             OrderTask::Verify { chunk, epoch, .. } => (*chunk, *epoch, None),
         }

@@ -1,8 +1,9 @@
 //! Requests from clients to the metadata cluster, and the request for information about a node.
 //!
-//! All requests are safe to retry. Uploads are identified by a nonce (random id), and groups
-//! of chunks by blob, position and epoch. All changes of files, directories and settings have a [`RequestKey`], and are
-//! executed only once. They carry values of the [`model`](crate::model), which this module exports too.
+//! All requests are safe to retry. Uploads are identified by a nonce (random id), and groups of
+//! chunks by blob, position and epoch. All changes of files, directories and settings have a
+//! [`RequestKey`], and are executed only once. They carry values of the [`model`](crate::model),
+//! which this module exports too.
 
 mod access;
 mod backup;
@@ -51,11 +52,19 @@ pub use upload::*;
 pub use usage::*;
 
 pub use crate::model::mirror::*;
-pub use crate::model::session::{EndSession, Lock, LockKind, LockMode, OpenSession, ResumeSession, SetClaim};
+pub use crate::model::session::{
+    EndSession, Lock, LockKind, LockMode, OpenSession, ResumeSession, SetClaim,
+};
 pub use crate::model::snapshot::*;
-pub use crate::model::{access::*, access_key::*, bucket::*, credential::*, joining::*, object::*, reference::*};
-pub use crate::model::{acl::*, attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*};
-pub use crate::model::{path::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*, user::*};
+pub use crate::model::{
+    access::*, access_key::*, bucket::*, credential::*, joining::*, object::*, reference::*,
+};
+pub use crate::model::{
+    acl::*, attribute::*, cluster::*, commit::*, directory::*, entry::*, event::*,
+};
+pub use crate::model::{
+    path::*, quota::*, replication::*, request_key::*, upgrade::*, upload::*, user::*,
+};
 
 /// A [commit](crate::model::Commit) as a client sends it, with the proofs of its upload.
 pub type Commit<U = UploadedBytes> = crate::model::Commit<U>;

@@ -1,12 +1,13 @@
 //! All requests between clients and nodes, in one table.
 //!
-//! A row has the number of the request within its service, the name of the request in logs and metrics, its type, the
-//! type of its reply, the roles that can send the request, and the [`Requirement`] for a client. Numbers are part of
-//! the wire format and are never reused. An `Admin` can also send what a `Client` can. A `Host` is an observer, and
-//! has the rights of an administrator for its own nodes.
+//! A row has the number of the request within its service, the name of the request in logs and
+//! metrics, its type, the type of its reply, the roles that can send the request, and the
+//! [`Requirement`] for a client. Numbers are part of the wire format and are never reused. An
+//! `Admin` can also send what a `Client` can. A `Host` is an observer, and has the rights of an
+//! administrator for its own nodes.
 //!
-//! The requests of the Raft protocol are declared next to the Raft engine, which owns their types. They use the same
-//! macro.
+//! The requests of the Raft protocol are declared next to the Raft engine, which owns their types.
+//! They use the same macro.
 
 use super::Service;
 use super::chunk::*;
@@ -136,7 +137,8 @@ crate::requests! {
         108 list_holders    ListHolders              => Vec<(KeyId, KeyHolder)> [Admin]      Admin;
         109 remove_host     Once<RemoveHost>         => ()                [Admin, Host]      Admin;
         110 revoke_issuers  RevokeIssuers            => Vec<KeyId>        [Admin]            Admin;
-        // `set_note` works only at the trial format level. Releases contain it, so its number must not be reused.
+        // `set_note` works only at the trial format level. Releases contain it, so its number must
+        // not be reused.
         111 set_note        Once<SetNote>            => u64               [Admin, Metadata]  Admin;
         112 list_keepers    ListReferences           => ReferencePage     [Client, Metadata] List;
         113 list_kept_blobs ListKeptBlobs            => KeptBlobs         [Client, Metadata] Read;
@@ -245,8 +247,9 @@ pub struct RequestRow {
 
 /// The permission that a client needs for a request.
 ///
-/// Administrators and metadata nodes meet every requirement except a token. [`Access`](crate::meta::Access) decides on which
-/// directory a right is needed, and whether the request needs a second right.
+/// Administrators and metadata nodes meet every requirement except a token.
+/// [`Access`](crate::meta::Access) decides on which directory a right is needed, and whether the
+/// request needs a second right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement {
     /// One of the roles in [`RequestRow::roles`] is enough.
@@ -274,7 +277,8 @@ pub enum Requirement {
 impl RequestTable {
     /// Returns the name of the request with this number.
     ///
-    /// All unknown numbers are named `other`, so that a sender cannot create new labels in logs and metrics.
+    /// All unknown numbers are named `other`, so that a sender cannot create new labels in logs and
+    /// metrics.
     #[must_use]
     pub fn name(&self, method: u8) -> &'static str {
         self.rows.iter().find(|row| row.method == method).map_or("other", |row| row.name)
@@ -288,12 +292,13 @@ impl RequestTable {
 
     /// Returns true if a client or node of this role can send the request with this number.
     ///
-    /// An unknown number is allowed for every role that can send any request of the service. Other roles cannot find
-    /// out which requests exist.
+    /// An unknown number is allowed for every role that can send any request of the service. Other
+    /// roles cannot find out which requests exist.
     #[must_use]
     pub fn permits(&self, role: Role, method: u8) -> bool {
-        let allows_role =
-            |row: &RequestRow| row.roles.contains(&role) || (role == Role::Admin && row.roles.contains(&Role::Client));
+        let allows_role = |row: &RequestRow| {
+            row.roles.contains(&role) || (role == Role::Admin && row.roles.contains(&Role::Client))
+        };
 
         match self.rows.iter().find(|row| row.method == method) {
             Some(row) => allows_role(row),
@@ -306,7 +311,8 @@ impl RequestTable {
 ///
 /// Creates a [`RequestTable`] for each service, and implements [`Request`] for each request type.
 ///
-/// The code does not compile if two requests of a service have the same number, or if a row has no requirement.
+/// The code does not compile if two requests of a service have the same number, or if a row has no
+/// requirement.
 #[macro_export]
 macro_rules! requests {
     ($($(#[$doc:meta])* $visibility:vis $table:ident: $service:ident {

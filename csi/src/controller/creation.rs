@@ -1,16 +1,22 @@
 //! Creates volumes: empty ones, and copies of snapshots and of other volumes.
 //!
-//! Each attempt builds the volume in its own *draft* directory, and then renames it. A directory with the final name is therefore always complete, even if two controllers run at once. Each attempt deletes the drafts of earlier ones.
+//! Each attempt builds the volume in its own *draft* directory, and then renames it. A directory
+//! with the final name is therefore always complete, even if two controllers run at once. Each
+//! attempt deletes the drafts of earlier ones.
 
 use super::{Controller, delete_snapshot, delete_tree, signed, size_in, take_snapshot};
 use crate::binding::MountOptions;
 use crate::grpc::{Code, Status};
 use crate::message::{ContentSource, CreateVolume, CreatedVolume, Volume};
 use crate::volume_id::{SnapshotId, VolumeId, digest, plain_name};
-use dfs_client::{Client, ClientError, ErrorKind, FileName, FileTarget, InodeId, NameBytes, RollbackRequest, World};
+use dfs_client::{
+    Client, ClientError, ErrorKind, FileName, FileTarget, InodeId, NameBytes, RollbackRequest,
+    World,
+};
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{
-    AttributeChange, DirectoryInfo, ExtendedChange, FileAttributes, FileOwner, ListEntry, ListLevel, Quota,
+    AttributeChange, DirectoryInfo, ExtendedChange, FileAttributes, FileOwner, ListEntry,
+    ListLevel, Quota,
 };
 
 /// The extended attribute that marks a directory as a volume.
@@ -52,7 +58,10 @@ pub(super) fn is_temporary(snapshot: &str) -> bool {
 
 impl Controller {
     /// Creates a volume, or returns the existing one if an earlier call created it.
-    pub(super) async fn create_volume(&self, request: CreateVolume) -> Result<CreatedVolume, Status> {
+    pub(super) async fn create_volume(
+        &self,
+        request: CreateVolume,
+    ) -> Result<CreatedVolume, Status> {
         let volume = NewVolume::of(&request)?;
         let _turn = self.running.begin(&volume.directory)?;
         let client = self.secret.client()?;
@@ -71,21 +80,33 @@ impl Controller {
 
         // An earlier call may have created the volume, so check that it matches this request.
         let info = volume.find(&client).await?;
-        let bytes = client.tree().usage(FileTarget::Inode(info.inode)).await?.usage.quota.bytes.map_or(0, signed);
+        let bytes = client
+            .tree()
+            .usage(FileTarget::Inode(info.inode))
+            .await?
+            .usage
+            .quota
+            .bytes
+            .map_or(0, signed);
         let range = request.capacity_range.unwrap_or_default();
         let exceeds_limit = range.limit_bytes > 0 && bytes > range.limit_bytes;
         if bytes < range.required_bytes || exceeds_limit {
-            return Err(Code::ALREADY_EXISTS.because(format_args!("{} exists with another size", volume.directory)));
+            return Err(Code::ALREADY_EXISTS
+                .because(format_args!("{} exists with another size", volume.directory)));
         }
 
         volume.delete_drafts(&client).await?;
         volume.delete_temporary_snapshot(&client).await?;
 
-        let id =
-            VolumeId { directory: volume.directory, origin: Some((client.admin().cluster_id().await?, info.inode)) };
+        let id = VolumeId {
+            directory: volume.directory,
+            origin: Some((client.admin().cluster_id().await?, info.inode)),
+        };
         tracing::info!(volume = %id, "created a volume");
         let content_source = request.volume_content_source;
-        Ok(CreatedVolume { volume: Volume { capacity_bytes: bytes, volume_id: id.to_string(), content_source } })
+        Ok(CreatedVolume {
+            volume: Volume { capacity_bytes: bytes, volume_id: id.to_string(), content_source },
+        })
     }
 }
 
@@ -96,14 +117,21 @@ impl ClassParameters {
         let mut copies = None;
         let mut files = None;
 
-        for (key, value) in request.parameters.iter().filter(|(key, _)| !key.starts_with("csi.storage.k8s.io/")) {
+        for (key, value) in
+            request.parameters.iter().filter(|(key, _)| !key.starts_with("csi.storage.k8s.io/"))
+        {
             let invalid = |reason: &str| {
-                Code::INVALID_ARGUMENT.because(format_args!("the StorageClass has {key}: {value}, but {reason}"))
+                Code::INVALID_ARGUMENT
+                    .because(format_args!("the StorageClass has {key}: {value}, but {reason}"))
             };
             match key.as_str() {
                 "directory" => {
-                    parent =
-                        Some(value.trim_matches('/').parse().map_err(|_| invalid("that is no name of a directory"))?)
+                    parent = Some(
+                        value
+                            .trim_matches('/')
+                            .parse()
+                            .map_err(|_| invalid("that is no name of a directory"))?,
+                    )
                 }
                 "copies" => {
                     copies = Some(
@@ -114,13 +142,16 @@ impl ClassParameters {
                             .ok_or_else(|| invalid("that is no number of copies"))?,
                     )
                 }
-                "files" => files = Some(value.parse().map_err(|_| invalid("that is no whole number"))?),
+                "files" => {
+                    files = Some(value.parse().map_err(|_| invalid("that is no whole number"))?)
+                }
                 _ => return Err(invalid("the parameters are directory, copies and files")),
             }
         }
 
-        let parent =
-            parent.ok_or_else(|| Code::INVALID_ARGUMENT.because("the StorageClass lacks the parameter directory"))?;
+        let parent = parent.ok_or_else(|| {
+            Code::INVALID_ARGUMENT.because("the StorageClass lacks the parameter directory")
+        })?;
         Ok(ClassParameters { parent, copies, files })
     }
 }
@@ -140,7 +171,9 @@ impl NewVolume {
         let directory = parent.join(name.as_bytes()).map_err(ClientError::from)?;
 
         let (source_id, source) = match request.volume_content_source.clone().unwrap_or_default() {
-            ContentSource { snapshot: Some(source), .. } => (source.id.clone(), Some(SnapshotId::parse(&source.id)?)),
+            ContentSource { snapshot: Some(source), .. } => {
+                (source.id.clone(), Some(SnapshotId::parse(&source.id)?))
+            }
             ContentSource { volume: Some(source), .. } => {
                 let name = format!("{TEMPORARY_PREFIX}{}", digest(directory.as_bytes()));
                 (source.id.clone(), Some(SnapshotId { volume: VolumeId::parse(&source.id)?, name }))
@@ -163,9 +196,14 @@ impl NewVolume {
     async fn build(&self, client: &Client, world: &World) -> Result<(), Status> {
         let tree = client.tree();
         let attributes = FileAttributes::from(world.wall_clock.now());
-        let container_name = [&self.draft_prefix()[..], world.entropy.number().to_string().as_bytes()].concat();
-        let container =
-            tree.make_new_directory(FileName::new(container_name).map_err(ClientError::from)?, attributes).await?;
+        let container_name =
+            [&self.draft_prefix()[..], world.entropy.number().to_string().as_bytes()].concat();
+        let container = tree
+            .make_new_directory(
+                FileName::new(container_name).map_err(ClientError::from)?,
+                attributes,
+            )
+            .await?;
         let draft = &container.name.join(b"volume").map_err(ClientError::from)?;
 
         match &self.source {
@@ -180,7 +218,10 @@ impl NewVolume {
             }
         }
 
-        let mark = ExtendedChange { name: SOURCE_ATTRIBUTE.to_owned(), value: Some(self.source_id.clone().into()) };
+        let mark = ExtendedChange {
+            name: SOURCE_ATTRIBUTE.to_owned(),
+            value: Some(self.source_id.clone().into()),
+        };
         tree.set_attributes(draft.clone(), AttributeChange::default(), Some(mark)).await?;
         tree.set_quota(draft.clone(), self.quota).await?;
         if self.copies.is_some() {
@@ -189,7 +230,8 @@ impl NewVolume {
 
         // Abort if another attempt has begun to delete this draft, which may be incomplete now.
         if tree.find(container.name).await?.is_none_or(|entry| entry.inode() != container.inode) {
-            return Err(Code::ABORTED.because(format_args!("another controller creates {} too", self.directory)));
+            return Err(Code::ABORTED
+                .because(format_args!("another controller creates {} too", self.directory)));
         }
 
         match tree.move_name(draft.clone(), self.directory.clone()).await {
@@ -199,10 +241,17 @@ impl NewVolume {
     }
 
     /// Copies a snapshot to `draft`. The copy shares the snapshot's chunks.
-    async fn copy(&self, client: &Client, source: &SnapshotId, draft: &FileName) -> Result<(), Status> {
+    async fn copy(
+        &self,
+        client: &Client,
+        source: &SnapshotId,
+        draft: &FileName,
+    ) -> Result<(), Status> {
         let snapshot_missing = || {
-            Code::NOT_FOUND
-                .because(format_args!("the snapshot {} of {} does not exist", source.name, source.volume.directory))
+            Code::NOT_FOUND.because(format_args!(
+                "the snapshot {} of {} does not exist",
+                source.name, source.volume.directory
+            ))
         };
 
         source.volume.open(client).await?;
@@ -220,13 +269,15 @@ impl NewVolume {
             return Err(Code::OUT_OF_RANGE.because(message));
         }
 
-        let request = RollbackRequest { snapshot: source.name.clone(), part: None, to: Some(draft.clone()) };
+        let request =
+            RollbackRequest { snapshot: source.name.clone(), part: None, to: Some(draft.clone()) };
         let report = source.volume.snapshots(client).roll_back(&request, &|| ()).await?;
         if let Some((_, error)) = report.failed.into_iter().next() {
             return Err(error.into());
         }
 
-        // Check that the snapshot still exists. If it was deleted during the copy, files are missing without an error.
+        // Check that the snapshot still exists. If it was deleted during the copy, files are
+        // missing without an error.
         match source.find(client).await? {
             Some(snapshot) if snapshot.id == info.id => Ok(()),
             _ => Err(snapshot_missing()),
@@ -241,27 +292,36 @@ impl NewVolume {
 
         match client.tree().find(self.directory.clone()).await? {
             Some(ListEntry::Directory(info)) if has_same_source(&info) => Ok(info),
-            Some(_) => {
-                Err(Code::ALREADY_EXISTS.because(format_args!("{} exists, and is not this volume", self.directory)))
+            Some(_) => Err(Code::ALREADY_EXISTS
+                .because(format_args!("{} exists, and is not this volume", self.directory))),
+            None => {
+                Err(Code::ABORTED.because(format_args!("{} was deleted meanwhile", self.directory)))
             }
-            None => Err(Code::ABORTED.because(format_args!("{} was deleted meanwhile", self.directory))),
         }
     }
 
     /// Deletes the drafts of all attempts to create this volume.
     async fn delete_drafts(&self, client: &Client) -> Result<(), Status> {
-        let request = ListLevel { start: InodeId::ROOT, prefix: self.draft_prefix(), after: None, limit: u32::MAX };
+        let request = ListLevel {
+            start: InodeId::ROOT,
+            prefix: self.draft_prefix(),
+            after: None,
+            limit: u32::MAX,
+        };
 
         for entry in client.tree().list_level_page(&request).await?.entries {
             let ListEntry::Directory(draft) = entry else { continue };
 
-            // Rename the draft first, so that an attempt that still uses it cannot publish a half-deleted volume. A trailing `+` marks a draft as renamed.
-            let new_name = FileName::new([draft.name.as_bytes(), b"+"].concat()).map_err(ClientError::from)?;
+            // Rename the draft first, so that an attempt that still uses it cannot publish a
+            // half-deleted volume. A trailing `+` marks a draft as renamed.
+            let new_name =
+                FileName::new([draft.name.as_bytes(), b"+"].concat()).map_err(ClientError::from)?;
             let name = if draft.name.as_bytes().ends_with(b"+") {
                 draft.name
             } else {
                 match client.tree().move_name(draft.name, new_name.clone()).await {
-                    // Ignore a missing draft: a delayed request from a killed attempt may have renamed it.
+                    // Ignore a missing draft: a delayed request from a killed attempt may have
+                    // renamed it.
                     Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
                     _ => new_name,
                 }

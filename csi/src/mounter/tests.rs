@@ -46,7 +46,11 @@ async fn a_panic_of_a_task_restarts_only_its_actor() {
             let restarts = mounter.actors.restarts();
             mounter.secret.world.scope.inject_panic(task, 0);
 
-            until(|| actor(mounter, task.as_str()).is_some_and(|actor| actor.running && actor.restarts == 1)).await;
+            until(|| {
+                actor(mounter, task.as_str())
+                    .is_some_and(|actor| actor.running && actor.restarts == 1)
+            })
+            .await;
             assert_eq!(mounter.actors.restarts(), restarts + 1);
         }
 
@@ -61,18 +65,26 @@ async fn a_volume_is_tried_again_after_a_panic_until_it_is_unstaged() {
     with_mounter(async |mounter, socket| {
         let volume_id = "dfs:volume".to_owned();
         let staging_target_path = socket.with_file_name("staging").display().to_string();
-        let unstage_request =
-            NodeUnstageVolume { volume_id: volume_id.clone(), staging_target_path: staging_target_path.clone() };
-        let volume =
-            StagedVolume::new(NodeStageVolume { volume_id, staging_target_path, volume_capability: None }).unwrap();
+        let unstage_request = NodeUnstageVolume {
+            volume_id: volume_id.clone(),
+            staging_target_path: staging_target_path.clone(),
+        };
+        let volume = StagedVolume::new(NodeStageVolume {
+            volume_id,
+            staging_target_path,
+            volume_capability: None,
+        })
+        .unwrap();
         let volume_actor = || actor(mounter, &volume.staging.source);
 
-        // Make the first actor panic at once. A mount failure then proves that the actor was restarted.
+        // Make the first actor panic at once. A mount failure then proves that the actor was
+        // restarted.
         let scope = &mounter.secret.world.scope;
         scope.inject_panic(TaskName::VolumeMount, 0);
         mounter.add_volume(volume.clone());
         let last_failure = || volume_actor()?.last_failure;
-        until(|| last_failure().is_some_and(|failure| failure.reason.contains("does not work"))).await;
+        until(|| last_failure().is_some_and(|failure| failure.reason.contains("does not work")))
+            .await;
         assert!(!scope.is_panic_pending());
 
         // Retry the call, because it is refused while the actor tries to mount.

@@ -1,6 +1,7 @@
 //! Draws values over time as SVG.
 //!
-//! The axes are positioned in percentages, and only the lines are stretched. A chart therefore fits any width without distorting its text.
+//! The axes are positioned in percentages, and only the lines are stretched. A chart therefore fits
+//! any width without distorting its text.
 
 use crate::history::HISTORY_SPAN;
 use dfs_core::unit::ByteCount;
@@ -22,7 +23,8 @@ pub enum Unit {
 /// One line of a chart.
 pub struct Series {
     pub label: &'static str,
-    /// The age and the value of each point, oldest first. The line has a gap where a value is absent.
+    /// The age and the value of each point, oldest first. The line has a gap where a value is
+    /// absent.
     pub points: Vec<(Duration, Option<u64>)>,
 }
 
@@ -47,7 +49,8 @@ impl Unit {
         };
 
         let powers = std::iter::successors(Some(base), |power: &u64| power.checked_mul(base));
-        let mut candidates = powers.flat_map(|power| ROUND_FACTORS.map(|factor| power.saturating_mul(factor)));
+        let mut candidates =
+            powers.flat_map(|power| ROUND_FACTORS.map(|factor| power.saturating_mul(factor)));
         candidates.find(|end| *end >= value).unwrap_or(u64::MAX)
     }
 }
@@ -63,7 +66,8 @@ pub fn chart(title: &str, unit: Unit, series: &[Series]) -> Markup {
     let part_minutes = oldest_age.as_secs().div_ceil(60 * TIME_PARTS).max(1);
     let window = Duration::from_secs(60 * TIME_PARTS * part_minutes);
 
-    let summary = peak.map_or("no transfers".to_owned(), |peak| format!("at most {}", unit.show(peak)));
+    let summary =
+        peak.map_or("no transfers".to_owned(), |peak| format!("at most {}", unit.show(peak)));
     let series_with_classes = || series.iter().zip(["first", "second"]);
 
     html! {
@@ -124,8 +128,15 @@ fn paths(series: &Series, window: Duration, axis_end: u64) -> SeriesPaths {
     let mut line = String::new();
     let mut area = String::new();
     for run in coordinates.split(Option::is_none) {
-        let (Some(Some((left, _))), Some(Some((right, _)))) = (run.first(), run.last()) else { continue };
-        let corners = run.iter().flatten().map(|(x, y)| format!("{x:.1} {y:.0}")).collect::<Vec<_>>().join("L");
+        let (Some(Some((left, _))), Some(Some((right, _)))) = (run.first(), run.last()) else {
+            continue;
+        };
+        let corners = run
+            .iter()
+            .flatten()
+            .map(|(x, y)| format!("{x:.1} {y:.0}"))
+            .collect::<Vec<_>>()
+            .join("L");
 
         // End with a zero-length segment (`h0`), which makes a run of one point visible.
         line += &format!("M{corners}h0");
@@ -152,7 +163,13 @@ mod tests {
     #[test]
     fn a_line_has_a_gap_where_values_are_absent() {
         let points = [(200, Some(1)), (100, Some(0)), (75, Some(4)), (50, None), (0, Some(2))];
-        let series = Series { label: "", points: points.map(|(age, value)| (Duration::from_secs(age), value)).into() };
-        assert_eq!(paths(&series, Duration::from_secs(100), 4).line, "M0.0 1000L250.0 0h0M1000.0 500h0");
+        let series = Series {
+            label: "",
+            points: points.map(|(age, value)| (Duration::from_secs(age), value)).into(),
+        };
+        assert_eq!(
+            paths(&series, Duration::from_secs(100), 4).line,
+            "M0.0 1000L250.0 0h0M1000.0 500h0"
+        );
     }
 }

@@ -51,11 +51,14 @@ pub fn option(key: &str, name: &[u8]) -> String {
 pub fn quoted(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_./@:+,".contains(byte);
     // Escape all other characters: they may be invisible, or change the direction of the text.
-    let is_visible = |letter: char| letter == ' ' || letter.is_ascii_graphic() || letter.is_alphanumeric();
+    let is_visible =
+        |letter: char| letter == ' ' || letter.is_ascii_graphic() || letter.is_alphanumeric();
 
     match std::str::from_utf8(bytes) {
         Ok(text) if bytes.iter().all(is_plain) => text.to_owned(),
-        Ok(text) if text.chars().all(is_visible) && !text.contains(['\'', '\\']) => format!("'{text}'"),
+        Ok(text) if text.chars().all(is_visible) && !text.contains(['\'', '\\']) => {
+            format!("'{text}'")
+        }
         _ => {
             let mut text = String::new();
             for byte in bytes {
@@ -76,11 +79,24 @@ mod tests {
 
     #[test]
     fn a_shell_passes_every_name_unchanged() {
-        for name in [&b"a/b.c"[..], b"a b;$(id)`id`!*", b"it's \\", b"caf\xe9\n7", "größe\u{202e}".as_bytes(), b"~"] {
+        for name in [
+            &b"a/b.c"[..],
+            b"a b;$(id)`id`!*",
+            b"it's \\",
+            b"caf\xe9\n7",
+            "größe\u{202e}".as_bytes(),
+            b"~",
+        ] {
             let script = format!("printf %s {}", quoted(name));
-            assert_eq!(std::process::Command::new("bash").args(["-c", &script]).output().unwrap().stdout, name);
+            assert_eq!(
+                std::process::Command::new("bash").args(["-c", &script]).output().unwrap().stdout,
+                name
+            );
         }
 
-        assert_eq!([option("name", b"a b"), option("name", b"-rf")], ["--name 'a b'", "--name=-rf"]);
+        assert_eq!(
+            [option("name", b"a b"), option("name", b"-rf")],
+            ["--name 'a b'", "--name=-rf"]
+        );
     }
 }

@@ -18,7 +18,8 @@ pub fn card(title: &str, aside: impl Render, body: Markup) -> Markup {
 
 /// Renders a table that scrolls sideways if necessary.
 ///
-/// Each heading is a pair of its text and its CSS classes. Narrow screens hide the `minor` columns, and very narrow ones also the `optional` columns.
+/// Each heading is a pair of its text and its CSS classes. Narrow screens hide the `minor` columns,
+/// and very narrow ones also the `optional` columns.
 pub fn table(title: &str, headings: &[(&str, &str)], rows: Markup) -> Markup {
     html! {
         div.scroll tabindex="0" role="region" aria-label=(title) {
@@ -102,7 +103,11 @@ pub fn rounded(duration: Duration) -> String {
 
 /// Formats a number in groups of three digits, such as `12,345`.
 pub fn grouped(number: u64) -> String {
-    if number < 1000 { number.to_string() } else { format!("{},{:03}", grouped(number / 1000), number % 1000) }
+    if number < 1000 {
+        number.to_string()
+    } else {
+        format!("{},{:03}", grouped(number / 1000), number % 1000)
+    }
 }
 
 /// Formats a number with its noun, such as `12,345 files`.
@@ -112,5 +117,7 @@ pub fn counted(number: u64, one: &str, many: &str) -> String {
 
 /// Returns a path's ancestor directories, outermost first.
 pub fn parents(path: &[u8]) -> impl Iterator<Item = FileName> {
-    (0..path.len()).filter(|end| path[*end] == b'/').filter_map(|end| FileName::new(&path[..end]).ok())
+    (0..path.len())
+        .filter(|end| path[*end] == b'/')
+        .filter_map(|end| FileName::new(&path[..end]).ok())
 }

@@ -14,9 +14,11 @@ const ROWS_MAX: usize = 100;
 /// Renders the newest events whose numbers are below `before`.
 pub fn page(context: Context<'_>, before: Option<u64>) -> Markup {
     let newest_first = context.observation.events.iter().rev();
-    let mut older_events = newest_first.filter(|(number, _)| before.is_none_or(|before| *number < before));
+    let mut older_events =
+        newest_first.filter(|(number, _)| before.is_none_or(|before| *number < before));
     let page_events: Vec<_> = older_events.by_ref().take(ROWS_MAX).collect();
-    let next_page = older_events.next().map(|(number, _)| Route::Events { before: Some(number + 1) });
+    let next_page =
+        older_events.next().map(|(number, _)| Route::Events { before: Some(number + 1) });
 
     let body = html! { (list(page_events)) (pager([("Newest", before.map(|_| Route::EVENTS)), ("Older", next_page)])) };
     html! {

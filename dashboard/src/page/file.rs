@@ -50,7 +50,10 @@ pub fn details_only(file: &FileInfo) -> Markup {
 fn details(file: &FileInfo) -> Markup {
     facts([
         ("Type", html! { (type_text(file.attributes.file_type)) }),
-        ("Size", html! { (ByteCount(file.size)) " " small { (counted(file.size, "byte", "bytes")) } }),
+        (
+            "Size",
+            html! { (ByteCount(file.size)) " " small { (counted(file.size, "byte", "bytes")) } },
+        ),
         ("Copies", html! { (file.replication) }),
         ("Modified", html! { (time(file.attributes.modified)) " UTC" }),
         ("Revision", html! { (file.revision()) }),
@@ -64,16 +67,21 @@ fn is_live(context: Context<'_>, node: NodeId) -> bool {
 
 /// Counts a chunk's replicas on live nodes.
 ///
-/// An erasure-coded chunk counts as the number of replicas that would survive as many failures, up to `replication`.
+/// An erasure-coded chunk counts as the number of replicas that would survive as many failures, up
+/// to `replication`.
 fn count_live_replicas(context: Context<'_>, chunk: &MappedChunk, replication: usize) -> usize {
     let Some(group) = &chunk.coded else {
         return chunk.holders.iter().filter(|node| is_live(context, **node)).count();
     };
 
     let is_held = |index: ChunkIndex, node: NodeId| {
-        group.holders_beside(index).iter().any(|holder| holder.node == node && holder.held.has(index.slot()))
+        group
+            .holders_beside(index)
+            .iter()
+            .any(|holder| holder.node == node && holder.held.has(index.slot()))
     };
-    let replicas = group.worth_in_copies(chunk.index, |index, node| is_live(context, node) && is_held(index, node));
+    let replicas = group
+        .worth_in_copies(chunk.index, |index, node| is_live(context, node) && is_held(index, node));
     (replicas as usize).min(replication)
 }
 
@@ -101,8 +109,12 @@ fn chunks(context: Context<'_>, map: &ChunkMap) -> Markup {
         );
     }
 
-    let nodes: BTreeSet<NodeId> =
-        chunks.iter().flat_map(|chunk| [&chunk.holders, &chunk.damaged]).flatten().copied().collect();
+    let nodes: BTreeSet<NodeId> = chunks
+        .iter()
+        .flat_map(|chunk| [&chunk.holders, &chunk.damaged])
+        .flatten()
+        .copied()
+        .collect();
     let replication = usize::from(file.replication.max(1));
     let live_replicas = |chunk: &MappedChunk| count_live_replicas(context, chunk, replication);
     let tone = |replicas| Tone::of_copies(replicas, file.replication);

@@ -7,7 +7,9 @@ use super::tone::{Icon, Tone};
 use crate::route::Route;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{DeletedFile, DeletedPage, EntryPage, FileKind, ListEntry, RemovalReason};
+use dfs_core::wire::metadata::{
+    DeletedFile, DeletedPage, EntryPage, FileKind, ListEntry, RemovalReason,
+};
 use maud::{Markup, html};
 use std::time::Duration;
 
@@ -26,8 +28,11 @@ pub fn title(route: &Route) -> String {
         Route::Trash { .. } => "Trash".to_owned(),
         Route::Roots => "Snapshots".to_owned(),
         Route::Snapshots { name: None } => "Snapshots of all files".to_owned(),
-        Route::Snapshots { name: Some(name) } => format!("Snapshots of {}", NameBytes::from(name.base())),
-        _ => subject(route).map_or("Files".to_owned(), |name| NameBytes::from(name.base()).to_string()),
+        Route::Snapshots { name: Some(name) } => {
+            format!("Snapshots of {}", NameBytes::from(name.base()))
+        }
+        _ => subject(route)
+            .map_or("Files".to_owned(), |name| NameBytes::from(name.base()).to_string()),
     }
 }
 
@@ -40,9 +45,13 @@ pub fn heading(context: Context<'_>, route: &Route) -> Markup {
         _ => Route::ROOT,
     };
 
-    let files_at_risk = context.observation.report.as_ref().map_or(0, |report| report.summary.repair.files_below);
-    let at_risk =
-        if files_at_risk > 0 { format!("At risk ({})", grouped(files_at_risk)) } else { "At risk".to_owned() };
+    let files_at_risk =
+        context.observation.report.as_ref().map_or(0, |report| report.summary.repair.files_below);
+    let at_risk = if files_at_risk > 0 {
+        format!("At risk ({})", grouped(files_at_risk))
+    } else {
+        "At risk".to_owned()
+    };
     let path = subject(route).map(FileName::as_bytes).unwrap_or_default();
     let lists = [
         ("Browse", Route::ROOT),
@@ -115,8 +124,12 @@ pub fn directory(route: &Route, page: &EntryPage) -> Markup {
         _ => None,
     };
 
-    let headings =
-        [("Name", ""), ("Size", "number"), ("Copies", "number optional"), ("Modified (UTC)", "number optional")];
+    let headings = [
+        ("Name", ""),
+        ("Size", "number"),
+        ("Copies", "number optional"),
+        ("Modified (UTC)", "number optional"),
+    ];
     html! {
         div.card {
             @if !page.entries.is_empty() { (table("Entries", &headings, rows)) }
@@ -208,18 +221,34 @@ pub fn trash(context: Context<'_>, route: &Route, page: &DeletedPage) -> Markup 
         (pager([("First items", (*route != Route::TRASH).then_some(Route::TRASH)), ("Next items", next_page)]))
     };
 
-    let total = context.observation.report.as_ref().map(|report| ByteCount(report.summary.restorable_bytes));
-    card("Deleted and replaced files", html! { @if let Some(total) = total { (total) " can be restored" } }, body)
+    let total = context
+        .observation
+        .report
+        .as_ref()
+        .map(|report| ByteCount(report.summary.restorable_bytes));
+    card(
+        "Deleted and replaced files",
+        html! { @if let Some(total) = total { (total) " can be restored" } },
+        body,
+    )
 }
 
 /// Returns a command that restores an item without overwriting an existing file.
 fn restoring_command(item: &DeletedFile) -> String {
     let arguments = match (&item.entry, item.reason) {
-        (ListEntry::Directory(directory), _) => format!("--recursive {}", option("name", directory.name.as_bytes())),
-        (ListEntry::File(file), RemovalReason::Deleted) if file.links == 0 => format!("--id {}", file.inode),
+        (ListEntry::Directory(directory), _) => {
+            format!("--recursive {}", option("name", directory.name.as_bytes()))
+        }
+        (ListEntry::File(file), RemovalReason::Deleted) if file.links == 0 => {
+            format!("--id {}", file.inode)
+        }
         (ListEntry::File(file), RemovalReason::Deleted) => option("name", file.name.as_bytes()),
         (ListEntry::File(file), RemovalReason::Replaced | RemovalReason::Overwritten) => {
-            format!("--id {} {}", file.revision(), option("to", &[file.name.as_bytes(), b".restored"].concat()))
+            format!(
+                "--id {} {}",
+                file.revision(),
+                option("to", &[file.name.as_bytes(), b".restored"].concat())
+            )
         }
     };
     format!("dfs-cli undelete {arguments}")

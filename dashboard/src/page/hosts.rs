@@ -40,7 +40,9 @@ pub fn list(nodes: &ClusterNodes) -> Markup {
 }
 
 fn row(name: &str, host: &Host<'_>) -> Markup {
-    let sum = |bytes: fn(StorageLoad) -> u64| host.disks.iter().filter_map(|disk| disk.load).map(bytes).sum();
+    let sum = |bytes: fn(StorageLoad) -> u64| {
+        host.disks.iter().filter_map(|disk| disk.load).map(bytes).sum()
+    };
     let load = StorageLoad {
         chunk_bytes: sum(|load| load.chunk_bytes),
         available_bytes: sum(|load| load.available_bytes),
@@ -68,7 +70,10 @@ fn row(name: &str, host: &Host<'_>) -> Markup {
 fn disk_link(node: &StorageNodeInfo) -> Markup {
     let name = NodeName::storage(node.address.node);
     let tone = storage_tone(node);
-    let label = node.disk.as_ref().map_or_else(|| name.to_string(), |host_disk| host_disk.disk.directory.clone());
+    let label = node
+        .disk
+        .as_ref()
+        .map_or_else(|| name.to_string(), |host_disk| host_disk.disk.directory.clone());
     let text = if tone == Tone::Good { label } else { format!("{label}: {}", storage_state(node)) };
 
     html! { a href=(Route::Node(name)) { (tone.badge(text)) } }

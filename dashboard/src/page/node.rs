@@ -10,7 +10,9 @@ use dfs_client::report::moment::span_ms;
 use dfs_client::report::words;
 use dfs_core::id::{NodeName, Role};
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Decision, Health, MetadataNodeInfo, NodeDescription, NodeMode, StorageNodeInfo};
+use dfs_core::wire::metadata::{
+    Decision, Health, MetadataNodeInfo, NodeDescription, NodeMode, StorageNodeInfo,
+};
 use maud::{Markup, html};
 use std::time::Duration;
 
@@ -26,10 +28,17 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
 
     let observation = context.observation;
     let storage = if name.role == Role::Storage { observation.storage_node(name.id) } else { None };
-    let member = if name.role == Role::Metadata { observation.metadata_node(name.id) } else { None };
-    let history = observation.events.iter().rev().filter(|(_, event)| is_about(&event.decision, name)).take(EVENTS_MAX);
+    let member =
+        if name.role == Role::Metadata { observation.metadata_node(name.id) } else { None };
+    let history = observation
+        .events
+        .iter()
+        .rev()
+        .filter(|(_, event)| is_about(&event.decision, name))
+        .take(EVENTS_MAX);
 
-    let state = storage.map(storage_facts).or_else(|| member.map(|member| member_facts(context, member)));
+    let state =
+        storage.map(storage_facts).or_else(|| member.map(|member| member_facts(context, member)));
     let (process, tree) = match &report.description {
         Ok(description) => (process(context, description), supervision_tree(description)),
         Err(cause) => (
@@ -61,9 +70,8 @@ pub fn page(context: Context<'_>, name: NodeName, report: Option<&NodeReport>) -
 /// Returns true if a decision concerns this node.
 fn is_about(decision: &Decision, name: NodeName) -> bool {
     match *decision {
-        Decision::LeaderElected { leader: node, .. } | Decision::MetadataNodeRemoved { member: node, .. } => {
-            name == NodeName::metadata(node)
-        }
+        Decision::LeaderElected { leader: node, .. }
+        | Decision::MetadataNodeRemoved { member: node, .. } => name == NodeName::metadata(node),
         Decision::MetadataNodeAdded { member, .. } => name == NodeName::metadata(member.node),
         _ => decision.storage_node().map(NodeName::storage) == Some(name),
     }
@@ -114,7 +122,8 @@ fn member_facts(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
 
 /// Renders a node's own report about its process.
 fn process(context: Context<'_>, node: &NodeDescription) -> Markup {
-    let readiness = if node.ready { Tone::Good.badge("ready") } else { Tone::Warning.badge("not ready") };
+    let readiness =
+        if node.ready { Tone::Good.badge("ready") } else { Tone::Warning.badge("not ready") };
     let mut rows = vec![
         ("State", readiness),
         ("Up for", html! { (rounded(Duration::from_millis(node.uptime_ms))) }),
@@ -123,8 +132,7 @@ fn process(context: Context<'_>, node: &NodeDescription) -> Markup {
     ];
 
     if let Some(usage) = node.process {
-        let memory =
-            html! { (ByteCount(usage.resident_bytes)) " " small { "at most " (ByteCount(usage.resident_peak_bytes)) } };
+        let memory = html! { (ByteCount(usage.resident_bytes)) " " small { "at most " (ByteCount(usage.resident_peak_bytes)) } };
         rows.extend([("CPU time", html! { (span_ms(usage.cpu_ms)) }), ("Memory", memory)]);
     }
     if let Some(address) = node.metrics {
@@ -168,7 +176,9 @@ fn commands(name: NodeName, storage: Option<&StorageNodeInfo>) -> Markup {
             ("Before a reboot", format!("dfs-cli maintenance {name} --for 1h")),
             ("Move all data off it", format!("dfs-cli drain {name}")),
         ]),
-        (NodeMode::Draining, _) => commands.extend([("Follow the drain", format!("dfs-cli drain {name}")), remove]),
+        (NodeMode::Draining, _) => {
+            commands.extend([("Follow the drain", format!("dfs-cli drain {name}")), remove])
+        }
         (NodeMode::Maintenance { .. } | NodeMode::Removed, _) => {
             commands.push(("Use it again", format!("dfs-cli nodes activate {name}")));
         }

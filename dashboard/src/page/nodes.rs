@@ -75,7 +75,9 @@ pub fn members(context: Context<'_>) -> Markup {
     ];
 
     let aside = match &observation.report {
-        Some(report) if observation.has_leader => format!("Raft members in term {}", report.summary.term),
+        Some(report) if observation.has_leader => {
+            format!("Raft members in term {}", report.summary.term)
+        }
         _ => "What each Raft member says".to_owned(),
     };
     card("Metadata nodes", aside, table("Metadata nodes", &headings, rows))
@@ -115,7 +117,11 @@ pub fn lag(context: Context<'_>, node: &MetadataNodeInfo) -> Markup {
 /// Renders the table of storage nodes, grouped by zone.
 fn storage_nodes(nodes: &[StorageNodeInfo], now: WallTime) -> Markup {
     if nodes.is_empty() {
-        return card("Storage nodes", "", empty("No storage nodes", "None has joined the cluster yet."));
+        return card(
+            "Storage nodes",
+            "",
+            empty("No storage nodes", "None has joined the cluster yet."),
+        );
     }
 
     let mut sorted_nodes: Vec<&StorageNodeInfo> = nodes.iter().collect();
@@ -163,12 +169,17 @@ fn storage_nodes(nodes: &[StorageNodeInfo], now: WallTime) -> Markup {
 
 /// Returns text such as `3 of 4 alive`.
 fn alive(nodes: &[&StorageNodeInfo]) -> String {
-    format!("{} of {} alive", nodes.iter().filter(|node| node.health == Health::Alive).count(), nodes.len())
+    format!(
+        "{} of {} alive",
+        nodes.iter().filter(|node| node.health == Health::Alive).count(),
+        nodes.len()
+    )
 }
 
 fn storage_row(node: &StorageNodeInfo, now: WallTime) -> Markup {
     // The load is unknown until the node reports it.
-    let of_load = |show: &dyn Fn(&StorageLoad) -> Markup| node.load.as_ref().map_or_else(unknown, show);
+    let of_load =
+        |show: &dyn Fn(&StorageLoad) -> Markup| node.load.as_ref().map_or_else(unknown, show);
 
     html! {
         tr {
@@ -189,7 +200,9 @@ fn storage_row(node: &StorageNodeInfo, now: WallTime) -> Markup {
 
 /// Returns how much attention a storage node needs.
 pub fn storage_tone(node: &StorageNodeInfo) -> Tone {
-    let is_impaired = node.slow || node.unreachable.is_some() || node.load.is_some_and(|load| load.refuses_chunks);
+    let is_impaired = node.slow
+        || node.unreachable.is_some()
+        || node.load.is_some_and(|load| load.refuses_chunks);
     match (node.health, node.mode) {
         (Health::Unknown, _) | (_, NodeMode::Removed) => Tone::Muted,
         (_, NodeMode::Maintenance { .. } | NodeMode::Draining) => Tone::Notice,

@@ -79,7 +79,11 @@ fn mirrors(summary: &ClusterSummary) -> Markup {
             tr { th scope="row" { (mirror_name(status)) } td.wide { (capitalised(&mirror_line(status))) } }
         }
     };
-    card("Mirrors", command("dfs-cli mirror status"), table("Mirrors", &[("Directory", ""), ("State", "")], rows))
+    card(
+        "Mirrors",
+        command("dfs-cli mirror status"),
+        table("Mirrors", &[("Directory", ""), ("State", "")], rows),
+    )
 }
 
 /// Renders one key figure, with a drawing and a note below it.
@@ -120,8 +124,10 @@ fn tiles(summary: &ClusterSummary, forecast: Option<Forecast>) -> Markup {
     };
 
     let [zones, _, hosts] = summary.domains.map(|number| number as u64);
-    let storage_note = html! { "On " (counted(hosts, "host", "hosts")) " in " (counted(zones, "zone", "zones")) };
-    let leader_note = html! { (node_link(NodeName::metadata(summary.leader.node))) " is the leader" };
+    let storage_note =
+        html! { "On " (counted(hosts, "host", "hosts")) " in " (counted(zones, "zone", "zones")) };
+    let leader_note =
+        html! { (node_link(NodeName::metadata(summary.leader.node))) " is the leader" };
 
     html! {
         @if summary.storage_alive == 0 {
@@ -166,7 +172,10 @@ fn charts(context: Context<'_>) -> Markup {
         };
         let series = kinds.iter().map(|kind| Series {
             label: kind.label,
-            points: context.observation.traffic.series(context.now, |rates| value((kind.rate)(rates))),
+            points: context
+                .observation
+                .traffic
+                .series(context.now, |rates| value((kind.rate)(rates))),
         });
         chart(title, unit, &series.collect::<Vec<_>>())
     };

@@ -23,7 +23,8 @@ pub fn copies(summary: &ClusterSummary) -> Markup {
         }
     };
 
-    // The first row has the chunks that are not known to lack replicas. They count as complete only once the leader has searched all chunks.
+    // The first row has the chunks that are not known to lack replicas. They count as complete only
+    // once the leader has searched all chunks.
     let other_chunks = total_chunks.saturating_sub(repair.lacking.total());
     let is_search_complete = repair.swept.is_some() && !repair.more;
     let first_row = if is_search_complete {
@@ -35,14 +36,22 @@ pub fn copies(summary: &ClusterSummary) -> Markup {
     let mut rows = vec![first_row];
     for (replicas, chunks) in repair.lacking.0.into_iter().enumerate().rev() {
         if chunks > 0 || replicas < usize::from(summary.replication) {
-            let label = if replicas == 0 { "No copy".to_owned() } else { counted(replicas as u64, "copy", "copies") };
+            let label = if replicas == 0 {
+                "No copy".to_owned()
+            } else {
+                counted(replicas as u64, "copy", "copies")
+            };
             // All these chunks lack replicas, so compare with a replication that none reaches.
             rows.push(row(&label, chunks, Tone::of_copies(replicas, u8::MAX)));
         }
     }
 
     let body = html! { div.copies { @for row in rows { (row) } } };
-    card("Chunks by live copies", html! { (counted(total_chunks, "chunk", "chunks")) ", including the trash" }, body)
+    card(
+        "Chunks by live copies",
+        html! { (counted(total_chunks, "chunk", "chunks")) ", including the trash" },
+        body,
+    )
 }
 
 /// Renders whether repair is idle, running or waiting, and when it is expected to finish.
@@ -52,14 +61,22 @@ fn state_badge(report: &LeaderReport) -> Markup {
 
     match (repair.chunks_below, repair.eta) {
         (0, _) if repair.swept.is_none() => Tone::Muted.badge("Searching for missing copies"),
-        (0, _) if repair.copies_under_way + summary.pending_copies > 0 => Tone::Notice.badge("Copies are being made"),
+        (0, _) if repair.copies_under_way + summary.pending_copies > 0 => {
+            Tone::Notice.badge("Copies are being made")
+        }
         (0, _) => Tone::Good.badge("Nothing to repair"),
         (_, Some(time_left)) => {
             let time_left = time_left.max(std::time::Duration::from_secs(1));
             let end = WallTime(report.at.0.saturating_add(whole_milliseconds(time_left)));
-            Tone::Notice.badge(format_args!("Ends in about {}, at {} UTC", rounded(time_left), time_of_day(end)))
+            Tone::Notice.badge(format_args!(
+                "Ends in about {}, at {} UTC",
+                rounded(time_left),
+                time_of_day(end)
+            ))
         }
-        (_, None) if repair.copies_under_way > 0 => Tone::Notice.badge("Running; the end is not known yet"),
+        (_, None) if repair.copies_under_way > 0 => {
+            Tone::Notice.badge("Running; the end is not known yet")
+        }
         (_, None) => Tone::Warning.badge("Waiting"),
     }
 }
@@ -105,5 +122,9 @@ pub fn progress(report: &LeaderReport) -> Markup {
         ),
     ]);
 
-    card("Repair", html! { @if let Some(ago) = repair.swept { "Last search " (rounded(ago)) " ago" } }, facts(rows))
+    card(
+        "Repair",
+        html! { @if let Some(ago) = repair.swept { "Last search " (rounded(ago)) " ago" } },
+        facts(rows),
+    )
 }

@@ -42,8 +42,13 @@ pub fn roots(context: Context<'_>, roots: &[RootInfo]) -> Markup {
         (table("Directories with snapshots", &headings, rows))
         @if roots.len() > ROOTS_MAX { p { "To list all: " (command("dfs-cli snapshot list")) } }
     };
-    let total = context.observation.report.as_ref().map(|report| ByteCount(*report.summary.snapshot_bytes));
-    card("Directories with snapshots", html! { @if let Some(total) = total { "Snapshots keep " (total) } }, body)
+    let total =
+        context.observation.report.as_ref().map(|report| ByteCount(*report.summary.snapshot_bytes));
+    card(
+        "Directories with snapshots",
+        html! { @if let Some(total) = total { "Snapshots keep " (total) } },
+        body,
+    )
 }
 
 /// Shows the snapshots of a directory, the newest first.
@@ -87,7 +92,10 @@ pub fn list(directory: Option<&FileName>, snapshots: &[SnapshotInfo]) -> Markup 
     let arguments = format!("{} {}", quoted(&[b"dfs:/", &prefix[..]].concat()), newest.name);
     let commands = actions([
         ("Show what has changed since the newest", format!("dfs-cli snapshot diff {arguments}")),
-        ("Show what restoring it would undo", format!("dfs-cli snapshot restore {arguments} --dry-run")),
+        (
+            "Show what restoring it would undo",
+            format!("dfs-cli snapshot restore {arguments} --dry-run"),
+        ),
     ]);
 
     let aside = counted(snapshots.len() as u64, "snapshot", "snapshots");

@@ -6,7 +6,9 @@ use crate::observation::LeaderReport;
 use crate::usage_map::UsageMap;
 use dfs_client::ClusterNodes;
 use dfs_client::diagnosis::Diagnosis;
-use dfs_client::sample::{directory_info, file_info, metadata_node, no_report, report, storage_node, summary};
+use dfs_client::sample::{
+    directory_info, file_info, metadata_node, no_report, report, storage_node, summary,
+};
 use dfs_core::host::HostDisk;
 use dfs_core::id::{BlobNumber, ChunkIndex, NodeId, OperationId};
 use dfs_core::id::{CommitNumber, InodeId, SnapshotId};
@@ -16,8 +18,9 @@ use dfs_core::name::FileName;
 use dfs_core::traffic::TrafficSample;
 use dfs_core::wire::metadata::GatewayInfo;
 use dfs_core::wire::metadata::{
-    Decision, DegradedFile, DegradedFiles, DeletedFile, DeletedPage, EntryPage, Event, FileKind, Health, LackingChunks,
-    ListEntry, NodeMode, Quota, QuotaAmount, QuotaInfo, RemovalReason, StartKind, StorageLoad, StorageNodeInfo, Usage,
+    Decision, DegradedFile, DegradedFiles, DeletedFile, DeletedPage, EntryPage, Event, FileKind,
+    Health, LackingChunks, ListEntry, NodeMode, Quota, QuotaAmount, QuotaInfo, RemovalReason,
+    StartKind, StorageLoad, StorageNodeInfo, Usage,
 };
 use dfs_core::wire::metadata::{RootInfo, SnapshotAuthor, SnapshotInfo};
 use rustix::time::{ClockId, clock_gettime};
@@ -42,7 +45,11 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
         .into(),
         health: if node % 2 == 0 { Health::Dead } else { Health::Alive },
         mode: if node == 3 { NodeMode::Draining } else { NodeMode::Active },
-        load: Some(StorageLoad { chunk_bytes: node, certificate_expires: Some(NOW), ..StorageLoad::default() }),
+        load: Some(StorageLoad {
+            chunk_bytes: node,
+            certificate_expires: Some(NOW),
+            ..StorageLoad::default()
+        }),
         ..storage_node(node)
     });
     let metadata = vec![metadata_node(1, true, None), metadata_node(2, false, None)];
@@ -61,13 +68,20 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
         let node = NodeId(1);
         let start = StartKind::Joined;
         let location = location.clone();
-        (number, Event { at: NOW, decision: Decision::StorageNodeStarted { node, start, address, location } })
+        (
+            number,
+            Event {
+                at: NOW,
+                decision: Decision::StorageNodeStarted { node, start, address, location },
+            },
+        )
     };
 
     // Record 15 minutes of traffic, with a sample every two seconds.
     let mut traffic = TrafficHistory::default();
     for second in (0..900).step_by(2) {
-        let sample = TrafficSample { elapsed: Duration::from_secs(second), ..TrafficSample::default() };
+        let sample =
+            TrafficSample { elapsed: Duration::from_secs(second), ..TrafficSample::default() };
         traffic.record(WallTime(NOW.0 - 900_000 + second * 1000), Some(sample));
     }
 
@@ -105,7 +119,8 @@ fn observation(storage_nodes: u64, name: &str) -> Observation {
 fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
     let path = FileName::new(format!("{name}/{name}")).unwrap();
     let file = file_info(&format!("{name}/{name}"), 1 << 40);
-    let entries = vec![ListEntry::File(file.clone()), ListEntry::Directory(directory_info(name, 1))];
+    let entries =
+        vec![ListEntry::File(file.clone()), ListEntry::Directory(directory_info(name, 1))];
 
     let trash_items = |entry: &ListEntry| {
         [RemovalReason::Deleted, RemovalReason::Overwritten].map(|reason| DeletedFile {
@@ -118,15 +133,27 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
             left_ms: 1,
         })
     };
-    let trash = DeletedPage { files: entries.iter().flat_map(trash_items).collect(), next: Some(name.into()) };
+    let trash = DeletedPage {
+        files: entries.iter().flat_map(trash_items).collect(),
+        next: Some(name.into()),
+    };
 
     let chunk = |index: u32| {
         let holders = vec![NodeId(1), NodeId(2)];
         let damaged = vec![NodeId(3)];
-        MappedChunk { blob: BlobNumber(1), index: ChunkIndex(index), offset: 0, holders, damaged, coded: None }
+        MappedChunk {
+            blob: BlobNumber(1),
+            index: ChunkIndex(index),
+            offset: 0,
+            holders,
+            damaged,
+            coded: None,
+        }
     };
-    let map = ChunkMap { file, bytes: 0..1 << 30, chunks: (0..256).map(chunk).collect(), worst: None };
-    let node_page = |name: &str| (Route::Node(name.parse().unwrap()), Subject::Node(Box::new(report(name))));
+    let map =
+        ChunkMap { file, bytes: 0..1 << 30, chunks: (0..256).map(chunk).collect(), worst: None };
+    let node_page =
+        |name: &str| (Route::Node(name.parse().unwrap()), Subject::Node(Box::new(report(name))));
 
     let usage = |stored_bytes| Usage {
         unnamed: None.into(),
@@ -149,8 +176,14 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
         reserved: QuotaAmount::default(),
         trash: QuotaAmount::default(),
     };
-    let largest = vec![(path.clone(), usage(1 << 60)), (path.clone(), usage(1)), (path.clone(), usage(0))];
-    let usage = UsageMap { total: Some(usage(u64::MAX)), largest, quotas: vec![quota_info], is_partial: true };
+    let largest =
+        vec![(path.clone(), usage(1 << 60)), (path.clone(), usage(1)), (path.clone(), usage(0))];
+    let usage = UsageMap {
+        total: Some(usage(u64::MAX)),
+        largest,
+        quotas: vec![quota_info],
+        is_partial: true,
+    };
 
     let root = RootInfo {
         inode: InodeId(2),
@@ -175,13 +208,21 @@ fn pages(name: &str) -> Vec<(Route, Option<Lookup>)> {
         (Route::Roots, Subject::Roots(vec![root; 1000])),
         (Route::Snapshots { name: Some(path.clone()) }, Subject::Snapshots(vec![snapshot])),
         (Route::Usage { name: Some(path.clone()) }, Subject::Usage(usage)),
-        (Route::directory(path.clone()), Subject::Directory(EntryPage { entries, more: true, ..EntryPage::default() })),
+        (
+            Route::directory(path.clone()),
+            Subject::Directory(EntryPage { entries, more: true, ..EntryPage::default() }),
+        ),
         (Route::file(path), Subject::File(Box::new(map))),
         (Route::TRASH, Subject::Trash(trash)),
     ];
     let node_pages = ["storage-1", "storage-2", "storage-3", "metadata-2"].map(node_page);
 
-    let mut pages = vec![(Route::Overview, None), (Route::Nodes, None), (Route::AtRisk, None), (Route::EVENTS, None)];
+    let mut pages = vec![
+        (Route::Overview, None),
+        (Route::Nodes, None),
+        (Route::AtRisk, None),
+        (Route::EVENTS, None),
+    ];
     for (route, subject) in file_pages.into_iter().chain(node_pages) {
         pages.push((route, Some(Lookup { at: NOW, subject: Ok(subject) })));
     }
@@ -201,7 +242,10 @@ fn no_name_of_a_file_or_zone_becomes_markup() {
     for (route, lookup) in pages(name) {
         let html = html_of(&observation, &route, lookup.as_ref());
         assert_eq!(html.matches("<script").count(), 1, "{route}: {html}");
-        assert!(!html.contains(" style="), "the content security policy forbids inline styles: {route}");
+        assert!(
+            !html.contains(" style="),
+            "the content security policy forbids inline styles: {route}"
+        );
 
         let has_names = route != Route::Node("metadata-2".parse().unwrap());
         assert_eq!(html.contains("&lt;script&gt;alert(1)"), has_names, "{route}");
@@ -211,20 +255,27 @@ fn no_name_of_a_file_or_zone_becomes_markup() {
 #[test]
 fn hosts_are_shown_with_their_disks_and_gateways_and_the_overview_says_when_the_cluster_is_full() {
     let observation = observation(3, "h4");
-    let html = [Route::Overview, Route::Nodes].map(|route| html_of(&observation, &route, None)).concat();
+    let html =
+        [Route::Overview, Route::Nodes].map(|route| html_of(&observation, &route, None)).concat();
     for part in ["<th scope=\"row\">h4</th>", "/mnt/h41", "/mnt/h42: ", "gateway-7", "ull in "] {
         assert!(html.contains(part), "{part}: {html}");
     }
 }
 
-/// `cli` tests that the listed commands are valid. Checking them here would build the whole program.
+/// `cli` tests that the listed commands are valid. Checking them here would build the whole
+/// program.
 #[test]
 fn every_command_to_copy_is_listed() {
     let observation = observation(3, "-a");
-    let html: String =
-        pages("-a").iter().map(|(route, lookup)| html_of(&observation, route, lookup.as_ref())).collect();
-    let commands: Vec<&str> =
-        html.split("class=\"command\"><code>").skip(1).filter_map(|rest| rest.split('<').next()).collect();
+    let html: String = pages("-a")
+        .iter()
+        .map(|(route, lookup)| html_of(&observation, route, lookup.as_ref()))
+        .collect();
+    let commands: Vec<&str> = html
+        .split("class=\"command\"><code>")
+        .skip(1)
+        .filter_map(|rest| rest.split('<').next())
+        .collect();
     assert!(commands.len() > 20, "{commands:?}");
 
     let list = BTreeSet::from_iter(include_str!("tests/commands.txt").lines());
@@ -236,7 +287,10 @@ fn without_a_leader_every_page_shows_its_last_data_with_their_age() {
     let outage = Observation { has_leader: false, ..observation(3, "a") };
     for (route, lookup) in pages("a") {
         let html = html_of(&outage, &route, lookup.as_ref());
-        assert!(html.contains("Grey figures are 42 s old") && html.contains("class=\"stack old\""), "{route}");
+        assert!(
+            html.contains("Grey figures are 42 s old") && html.contains("class=\"stack old\""),
+            "{route}"
+        );
 
         let html = html_of(&Observation { report: None, ..outage.clone() }, &route, None);
         assert!(html.contains("Only a leader knows"), "{html}");
@@ -245,11 +299,19 @@ fn without_a_leader_every_page_shows_its_last_data_with_their_age() {
 
 #[test]
 fn a_user_who_is_no_observer_sees_only_its_files() {
-    let user_view = Observation { is_observer: false, report: None, members: Vec::new(), ..observation(3, "a") };
-    let details = Lookup { at: NOW, subject: Ok(Subject::FileDetails(Box::new(file_info("a/a", 1)))) };
-    let other_pages = pages("a").into_iter().filter(|(route, _)| !matches!(route, Route::File { .. }));
+    let user_view = Observation {
+        is_observer: false,
+        report: None,
+        members: Vec::new(),
+        ..observation(3, "a")
+    };
+    let details =
+        Lookup { at: NOW, subject: Ok(Subject::FileDetails(Box::new(file_info("a/a", 1)))) };
+    let other_pages =
+        pages("a").into_iter().filter(|(route, _)| !matches!(route, Route::File { .. }));
 
-    for (route, lookup) in other_pages.chain([(Route::file("a/a".parse().unwrap()), Some(details))]) {
+    for (route, lookup) in other_pages.chain([(Route::file("a/a".parse().unwrap()), Some(details))])
+    {
         let html = html_of(&user_view, &route, lookup.as_ref());
         let has_files = matches!(
             route,
@@ -262,9 +324,13 @@ fn a_user_who_is_no_observer_sees_only_its_files() {
         );
 
         assert_eq!(html.contains("Browse your files"), !has_files, "{route}");
-        // Pages with files may show the notice about a missing leader, because their lookups are 42 seconds old.
+        // Pages with files may show the notice about a missing leader, because their lookups are 42
+        // seconds old.
         assert!(has_files || !html.contains("No metadata leader"), "{html}");
-        assert!(!["storage-", ">Nodes<", "At risk"].iter().any(|text| html.contains(text)), "{html}");
+        assert!(
+            !["storage-", ">Nodes<", "At risk"].iter().any(|text| html.contains(text)),
+            "{html}"
+        );
     }
 }
 

@@ -1,4 +1,5 @@
-//! Shows how good or bad a state is. Each tone has an icon of its own, so no state depends on colour alone.
+//! Shows how good or bad a state is. Each tone has an icon of its own, so no state depends on
+//! colour alone.
 
 use dfs_client::diagnosis::Verdict;
 use dfs_core::health::Severity;
@@ -43,7 +44,10 @@ impl Tone {
             Tone::Notice => "M8 1.5a6.5 6.5 0 1 0 0 13a6.5 6.5 0 0 0 0-13M8 7.5V11M8 5v.01",
             Tone::Muted => "M8 1.5a6.5 6.5 0 1 0 0 13a6.5 6.5 0 0 0 0-13M5.3 8h5.4",
             Tone::Warning => "M8 2l6.7 11.7H1.3zM8 6.6v3M8 11.7v.01",
-            Tone::Critical => "M5.3 1.5h5.4l3.8 3.8v5.4l-3.8 3.8H5.3l-3.8-3.8V5.3zM5.9 5.9l4.2 4.2M10.1 5.9l-4.2 4.2",
+            Tone::Critical => {
+                "M5.3 1.5h5.4l3.8 3.8v5.4l-3.8 3.8H5.3l-3.8-3.8V5.3zM5.9 5.9l4.2 4.2M10.1 5.9l-4.2 \
+                 4.2"
+            }
         })
     }
 

@@ -24,7 +24,9 @@ pub fn tiles(weights: &[u64], mut free: Tile) -> Vec<Tile> {
         // Lay a row along the shorter side. Add tiles to it as long as that makes them more square.
         let is_column = free.width >= free.height;
         let side = free.width.min(free.height).max(f64::EPSILON);
-        let improves = |count: &usize| worst_ratio(&rest[..=*count], side) <= worst_ratio(&rest[..*count], side);
+        let improves = |count: &usize| {
+            worst_ratio(&rest[..=*count], side) <= worst_ratio(&rest[..*count], side)
+        };
         let (row, later_areas) = rest.split_at(1 + (1..rest.len()).take_while(improves).count());
 
         let thickness = row.iter().sum::<f64>() / side;
@@ -53,7 +55,9 @@ pub fn tiles(weights: &[u64], mut free: Tile) -> Vec<Tile> {
 /// Returns the worst aspect ratio among tiles with these areas, in a row of length `side`.
 fn worst_ratio(row: &[f64], side: f64) -> f64 {
     let thickness_squared = (row.iter().sum::<f64>() / side).powi(2);
-    row.iter().map(|area| (thickness_squared / area).max(area / thickness_squared)).fold(1.0, f64::max)
+    row.iter()
+        .map(|area| (thickness_squared / area).max(area / thickness_squared))
+        .fold(1.0, f64::max)
 }
 
 #[cfg(test)]
@@ -68,7 +72,11 @@ mod tests {
         assert_eq!(layout[1], Tile { x: 0.0, y: 2.0, width: 3.0, height: 2.0 });
 
         for (Tile { x, y, width, height }, weight) in layout.into_iter().zip(weights) {
-            assert!((width * height - weight as f64).abs() < 1e-9 && x + width < 6.001 && y + height < 4.001);
+            assert!(
+                (width * height - weight as f64).abs() < 1e-9
+                    && x + width < 6.001
+                    && y + height < 4.001
+            );
             assert!((width / height).max(height / width) < 3.0);
         }
     }

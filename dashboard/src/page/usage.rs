@@ -48,7 +48,8 @@ pub fn page(map: &UsageMap) -> Markup {
     let nearly_full = map.quotas.iter().filter(|info| info.is_nearly_full()).count() as u64;
 
     // The map holds only the fullest quotas. If all of them are nearly full, there may be more.
-    let qualifier = if nearly_full == map.quotas.len() as u64 && nearly_full > 1 { "At least " } else { "" };
+    let qualifier =
+        if nearly_full == map.quotas.len() as u64 && nearly_full > 1 { "At least " } else { "" };
     let warning = html! { b { (qualifier) (counted(nearly_full, "quota is", "quotas are")) " nearly full." } };
 
     html! {
@@ -96,8 +97,7 @@ fn directories(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
         @else { (empty("Nothing is stored here", "Deleted files and unfinished uploads are not shown.")) }
         @if !largest.is_empty() { (table("Largest directories", &headings, rows)) }
     };
-    let sums =
-        html! { (ByteCount(total.stored_bytes)) " in " (counted(total.files, "file", "files")) ", without replicas" };
+    let sums = html! { (ByteCount(total.stored_bytes)) " in " (counted(total.files, "file", "files")) ", without replicas" };
     card("Stored bytes by directory", sums, body)
 }
 
@@ -108,10 +108,12 @@ fn share(part: u64, whole: u64) -> Markup {
 
 /// Draws a treemap with a tile for each of the largest directories, and one for the rest.
 fn picture(total: &Usage, largest: &[(FileName, Usage)]) -> Markup {
-    let mut parts: Vec<_> = largest.iter().map(|(directory, usage)| (Some(directory), usage.stored_bytes)).collect();
+    let mut parts: Vec<_> =
+        largest.iter().map(|(directory, usage)| (Some(directory), usage.stored_bytes)).collect();
 
     // Insert the rest as an unnamed part, keeping the parts in descending order.
-    let rest = parts.iter().fold(total.stored_bytes, |rest, (_, bytes)| rest.saturating_sub(*bytes));
+    let rest =
+        parts.iter().fold(total.stored_bytes, |rest, (_, bytes)| rest.saturating_sub(*bytes));
     parts.insert(parts.partition_point(|(_, bytes)| *bytes >= rest), (None, rest));
     parts.retain(|(_, bytes)| *bytes > 0);
 

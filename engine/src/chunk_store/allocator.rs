@@ -1,8 +1,13 @@
 //! Divides the disk space among records, the index and metadata backups.
 //!
-//! The file `SPARE` reserves space so that a full disk can be emptied again. Deleting chunks requires a metadata backup first, and then writes to the index, so it needs space before it frees any. Other programs could take space that is merely left free, so the store allocates it to a file without content. Backups and deletions shrink the file when they need space, and it grows back before new chunks get any. The file's length is its only state.
+//! The file `SPARE` reserves space so that a full disk can be emptied again. Deleting chunks
+//! requires a metadata backup first, and then writes to the index, so it needs space before it
+//! frees any. Other programs could take space that is merely left free, so the store allocates it
+//! to a file without content. Backups and deletions shrink the file when they need space, and it
+//! grows back before new chunks get any. The file's length is its only state.
 //!
-//! All functions that use the disk block the thread. Locking the tail can block too, because the lock is held during disk access.
+//! All functions that use the disk block the thread. Locking the tail can block too, because the
+//! lock is held during disk access.
 
 use super::space::{INDEX_SPACE_BYTES, Space};
 use super::tail::Tail;
@@ -20,7 +25,8 @@ const SPARE_PATH: &str = "SPARE";
 const EXTRA_BYTES: u64 = 4 * INDEX_SPACE_BYTES;
 /// `SPARE` takes at most `1 / CAPACITY_PART` of the file system.
 const CAPACITY_PART: u64 = 4;
-/// Bytes that `SPARE` leaves free when it grows, so that it does not take back the space that was just released for a deletion.
+/// Bytes that `SPARE` leaves free when it grows, so that it does not take back the space that was
+/// just released for a deletion.
 const LEFT_FREE_BYTES: u64 = 2 * INDEX_SPACE_BYTES;
 /// Extra bytes to release, to cover the file system's rounding and its own metadata.
 const MARGIN_BYTES: u64 = 256 * 1024;
@@ -39,7 +45,12 @@ pub struct Allocator {
 }
 
 impl Allocator {
-    pub fn new(disk: Arc<dyn Disk>, settings: &StoreSettings, next_segment: u32, now: Instant) -> Allocator {
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        settings: &StoreSettings,
+        next_segment: u32,
+        now: Instant,
+    ) -> Allocator {
         let space = Space::new(settings.reserve_bytes);
         space.refresh(now, &*disk, 0);
 
@@ -66,13 +77,15 @@ impl Allocator {
 
     /// Sets how much disk space is held for a metadata backup: `backup_bytes` plus a margin.
     pub fn hold_space_for_backup(&self, backup_bytes: u64) {
-        let target_bytes = backup_bytes.saturating_add(backup_bytes / 4).saturating_add(EXTRA_BYTES);
+        let target_bytes =
+            backup_bytes.saturating_add(backup_bytes / 4).saturating_add(EXTRA_BYTES);
         self.spare_bytes.store(target_bytes, Ordering::Relaxed);
     }
 
     /// Ensures that the disk has free space for an index write, trimming the tail if necessary.
     ///
-    /// Fails with [`StoreError::Full`] if that is not enough. Callers check this first because a failed index write would stop the store.
+    /// Fails with [`StoreError::Full`] if that is not enough. Callers check this first because a
+    /// failed index write would stop the store.
     pub fn make_space_for_index(&self) -> Result<(), StoreError> {
         let has_space = || {
             let space = self.disk.space().map_err(|error| StoreError::of_write(&error))?;
@@ -122,7 +135,8 @@ impl Allocator {
     /// The bytes that are still missing are withheld from new chunks.
     fn refill_spare(&self) -> io::Result<()> {
         let capacity_bytes = self.space.for_chunks().capacity_bytes;
-        let target_bytes = self.spare_bytes.load(Ordering::Relaxed).min(capacity_bytes / CAPACITY_PART);
+        let target_bytes =
+            self.spare_bytes.load(Ordering::Relaxed).min(capacity_bytes / CAPACITY_PART);
         let current_bytes = if target_bytes == 0 { 0 } else { spare_length(&*self.disk)? };
         let shortfall = target_bytes.saturating_sub(current_bytes);
         self.space.set_spare_shortfall(shortfall);

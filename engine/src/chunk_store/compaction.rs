@@ -1,7 +1,8 @@
-//! Moves records out of segments that are mostly unused, on file systems that cannot free parts of a file.
+//! Moves records out of segments that are mostly unused, on file systems that cannot free parts of
+//! a file.
 //!
-//! A record moves by being written again, like a record that replaces a damaged one. When the last record has left a
-//! segment, its file is removed.
+//! A record moves by being written again, like a record that replaces a damaged one. When the last
+//! record has left a segment, its file is removed.
 
 use super::flush::WriteWorkers;
 use super::index::IndexedRecord;
@@ -51,7 +52,9 @@ pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
 
         if !has_probed {
             let job_records = stored.clone();
-            let probe = scope_blocking(&stored.scope, move || job_records.segments.probe_holes().map_err(unreadable));
+            let probe = scope_blocking(&stored.scope, move || {
+                job_records.segments.probe_holes().map_err(unreadable)
+            });
             has_probed = probe.await.is_ok();
         }
 
@@ -66,18 +69,24 @@ pub async fn compact(workers: Weak<WriteWorkers>) -> Infallible {
 /// Moves the records out of the least used segment, if they fill less than half of it.
 ///
 /// Returns false if there is no such segment. Fails if the disk has no free space for the records.
-pub async fn compact_next(workers: &Arc<WriteWorkers>, stuck: &mut StuckSegments) -> Result<bool, StoreError> {
+pub async fn compact_next(
+    workers: &Arc<WriteWorkers>,
+    stuck: &mut StuckSegments,
+) -> Result<bool, StoreError> {
     let stored = &workers.stored;
     let job_records = stored.clone();
     let stuck_segments = stuck.clone();
     let find = move || least_used_segment(&job_records, &stuck_segments);
-    let Some(Candidate { used_bytes, number }) = scope_blocking(&stored.scope, find).await? else { return Ok(false) };
+    let Some(Candidate { used_bytes, number }) = scope_blocking(&stored.scope, find).await? else {
+        return Ok(false);
+    };
 
     // Mark the segment as stuck, so that it is not picked again unless its used bytes change.
     stuck.insert(number, used_bytes);
     let job_records = stored.clone();
     let records = scope_blocking(&stored.scope, move || records_in(&job_records, number)).await?;
-    let movable_bytes: u64 = records.iter().map(|record| record.location.layout.record_length).sum();
+    let movable_bytes: u64 =
+        records.iter().map(|record| record.location.layout.record_length).sum();
 
     // A damaged record cannot move and keeps the file alive, so moving the rest would free nothing.
     if movable_bytes < used_bytes {
@@ -90,7 +99,11 @@ pub async fn compact_next(workers: &Arc<WriteWorkers>, stuck: &mut StuckSegments
         return Err(StoreError::Full);
     }
 
-    tracing::info!(segment = number, records = records.len(), "moving the records of a segment that is mostly unused");
+    tracing::info!(
+        segment = number,
+        records = records.len(),
+        "moving the records of a segment that is mostly unused"
+    );
     for record in records {
         match move_record(workers, &record).await {
             // A deleted record needs no move.
@@ -102,14 +115,18 @@ pub async fn compact_next(workers: &Arc<WriteWorkers>, stuck: &mut StuckSegments
         }
 
         // Limit the rate, to leave disk bandwidth for clients.
-        sleep(Duration::from_secs(record.location.layout.record_length) / BYTES_PER_SECOND as u32).await;
+        sleep(Duration::from_secs(record.location.layout.record_length) / BYTES_PER_SECOND as u32)
+            .await;
     }
 
     Ok(true)
 }
 
 /// Moves a record by copying it to the tail. The new record replaces the old one.
-async fn move_record(workers: &Arc<WriteWorkers>, record: &IndexedRecord) -> Result<(), StoreError> {
+async fn move_record(
+    workers: &Arc<WriteWorkers>,
+    record: &IndexedRecord,
+) -> Result<(), StoreError> {
     let stored = &workers.stored;
     let IndexedRecord { key, location } = *record;
     let Some(claim) = stored.claims.claim(key) else { return Err(StoreError::WriteInProgress) };
@@ -121,8 +138,10 @@ async fn move_record(workers: &Arc<WriteWorkers>, record: &IndexedRecord) -> Res
         let reader = ChunkReader::open(job_records.clone(), key)?;
 
         // The record may have been deleted, replaced or found damaged since the scan.
-        let current_location =
-            job_records.index.get(&key).map_err(|error| job_records.health.fail(&error, "read the index"))?;
+        let current_location = job_records
+            .index
+            .get(&key)
+            .map_err(|error| job_records.health.fail(&error, "read the index"))?;
         if current_location != Some(location) {
             return Err(StoreError::Missing);
         }
@@ -158,9 +177,15 @@ fn is_mostly_unused(used: u64, length: u64) -> bool {
 /// Returns the segment with the fewest used bytes among those that are less than half used.
 ///
 /// Skips `stuck` segments, and segments that may have unfinished records. Blocks the thread.
-fn least_used_segment(stored: &StoredRecords, stuck: &StuckSegments) -> Result<Option<Candidate>, StoreError> {
+fn least_used_segment(
+    stored: &StoredRecords,
+    stuck: &StuckSegments,
+) -> Result<Option<Candidate>, StoreError> {
     let first_unsettled = stored.settled().segment;
-    let uses = stored.index.segment_uses().map_err(|error| stored.health.fail(&error, "read the index"))?;
+    let uses = stored
+        .index
+        .segment_uses()
+        .map_err(|error| stored.health.fail(&error, "read the index"))?;
 
     let mut candidates = Vec::new();
     for (&number, usage) in &uses {
@@ -169,7 +194,8 @@ fn least_used_segment(stored: &StoredRecords, stuck: &StuckSegments) -> Result<O
         }
 
         // If the file is missing, its chunks are lost and cannot move.
-        let length = stored.segments.get(number).and_then(|segment| segment.file.length()).unwrap_or(0);
+        let length =
+            stored.segments.get(number).and_then(|segment| segment.file.length()).unwrap_or(0);
         if is_mostly_unused(usage.bytes, length) {
             candidates.push(Candidate { used_bytes: usage.bytes, number });
         }
@@ -178,7 +204,9 @@ fn least_used_segment(stored: &StoredRecords, stuck: &StuckSegments) -> Result<O
     // Close the last segment if it is mostly unused, so that a later round can compact it.
     let mut tail = stored.allocator.tail.lock();
     let Position { segment, offset } = tail.position();
-    if offset >= TAIL_BYTES_MIN && uses.get(&segment).is_some_and(|usage| is_mostly_unused(usage.bytes, offset)) {
+    if offset >= TAIL_BYTES_MIN
+        && uses.get(&segment).is_some_and(|usage| is_mostly_unused(usage.bytes, offset))
+    {
         tail.end_segment();
     }
 
@@ -188,15 +216,17 @@ fn least_used_segment(stored: &StoredRecords, stuck: &StuckSegments) -> Result<O
 /// Returns a segment's records that are indexed and undamaged. Blocks the thread.
 fn records_in(stored: &StoredRecords, number: u32) -> Result<Vec<IndexedRecord>, StoreError> {
     let segment = stored.segments.get(number).map_err(unreadable)?;
-    let mut scan =
-        Scan::new(&*segment.file, stored.owner, Position { segment: number, offset: 0 }).map_err(unreadable)?;
+    let mut scan = Scan::new(&*segment.file, stored.owner, Position { segment: number, offset: 0 })
+        .map_err(unreadable)?;
 
     let mut records = Vec::new();
     loop {
         match scan.step().map_err(unreadable)? {
             ScanItem::Record(key, location) => {
-                let indexed_location =
-                    stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
+                let indexed_location = stored
+                    .index
+                    .get(&key)
+                    .map_err(|error| stored.health.fail(&error, "read the index"))?;
                 if indexed_location == Some(location) && !stored.damaged.contains(&key, &location) {
                     records.push(IndexedRecord { key, location });
                 }

@@ -2,8 +2,8 @@
 //!
 //! This crate runs it with the production implementations, and the simulator with simulated ones.
 //!
-//! The test panics if a guarantee is broken. It does not include power failures, because these need a disk that can
-//! lose writes.
+//! The test panics if a guarantee is broken. It does not include power failures, because these need
+//! a disk that can lose writes.
 
 use super::{BeginWrite, ChunkStore, OpenStore, StoreError, StoreMembership, StoreSettings};
 use crate::disk::Disk;
@@ -100,7 +100,10 @@ pub async fn run(mut make: impl FnMut(InitialData) -> Place) {
         assert_eq!(store.id(), id);
         assert_eq!(store.cluster(), Some(ClusterId(5).into()));
         let current_load = store.load();
-        assert_eq!((current_load.chunk_count, current_load.chunk_bytes), (load.chunk_count, load.chunk_bytes));
+        assert_eq!(
+            (current_load.chunk_count, current_load.chunk_bytes),
+            (load.chunk_count, load.chunk_bytes)
+        );
         for (number, size) in (0_u64..).zip(SIZES) {
             assert_eq!(get(&store, chunk(number), Epoch(1)).await.unwrap(), content(number, size));
         }
@@ -179,7 +182,12 @@ pub async fn open_with(place: Place, settings: StoreSettings) -> Result<ChunkSto
 ///
 /// # Errors
 /// The errors of the chunk store.
-pub async fn put(store: &ChunkStore, chunk: ChunkId, epoch: Epoch, bytes: &[u8]) -> Result<(), StoreError> {
+pub async fn put(
+    store: &ChunkStore,
+    chunk: ChunkId,
+    epoch: Epoch,
+    bytes: &[u8],
+) -> Result<(), StoreError> {
     let sums = ChunkSums::of(bytes);
     let mut writer = match store.begin_write(chunk, epoch, sums.length).await? {
         BeginWrite::Write(writer) => writer,
@@ -202,7 +210,8 @@ pub async fn put(store: &ChunkStore, chunk: ChunkId, epoch: Epoch, bytes: &[u8])
     writer.seal(&sums).await
 }
 
-/// Reads a whole chunk. Panics if the bytes do not match the SHA-256 checksums that are stored with the chunk.
+/// Reads a whole chunk. Panics if the bytes do not match the SHA-256 checksums that are stored with
+/// the chunk.
 ///
 /// # Errors
 /// The errors of the chunk store.
@@ -213,7 +222,11 @@ pub async fn get(store: &ChunkStore, chunk: ChunkId, epoch: Epoch) -> Result<Vec
         bytes.extend_from_slice(&reader.read(bytes.len() as u32, u32::MAX).await?);
     }
 
-    assert_eq!(&ChunkSums::of(&bytes), reader.sums(), "the sums of {chunk} are not those of its bytes");
+    assert_eq!(
+        &ChunkSums::of(&bytes),
+        reader.sums(),
+        "the sums of {chunk} are not those of its bytes"
+    );
     Ok(bytes)
 }
 
@@ -256,7 +269,11 @@ async fn writer(store: &ChunkStore, chunk: ChunkId, length: u32) -> super::Chunk
 fn a_new_store_is_empty(store: &ChunkStore) {
     let load = store.load();
     assert_eq!((load.chunk_count, load.chunk_bytes, load.writes, load.reads), (0, 0, 0, 0));
-    assert!(load.capacity_bytes >= load.available_bytes && load.available_bytes > 0 && !load.refuses_chunks);
+    assert!(
+        load.capacity_bytes >= load.available_bytes
+            && load.available_bytes > 0
+            && !load.refuses_chunks
+    );
     assert_eq!(store.cluster(), None);
     assert!(!store.is_failed());
 }
@@ -265,7 +282,11 @@ async fn chunks_of_any_size_are_read_as_they_were_written(store: &ChunkStore) {
     for (number, size) in (0_u64..).zip(SIZES) {
         assert_eq!(get(store, chunk(number), Epoch(1)).await.err(), Some(StoreError::Missing));
         put(store, chunk(number), Epoch(1), &content(number, size)).await.unwrap();
-        assert_eq!(get(store, chunk(number), Epoch(1)).await.unwrap(), content(number, size), "{size} bytes");
+        assert_eq!(
+            get(store, chunk(number), Epoch(1)).await.unwrap(),
+            content(number, size),
+            "{size} bytes"
+        );
     }
 
     let load = store.load();
@@ -279,7 +300,10 @@ async fn a_record_is_never_replaced(store: &ChunkStore) {
     let first = content(20, 70_000);
     let other = content(21, 70_000);
     put(store, chunk(20), Epoch(1), &first).await.unwrap();
-    assert_eq!(held(store, chunk(20), Epoch(1), 70_000).await, Some(ChunkSums::of(&first).checksum()));
+    assert_eq!(
+        held(store, chunk(20), Epoch(1), 70_000).await,
+        Some(ChunkSums::of(&first).checksum())
+    );
 
     // The announced length does not matter if the chunk is already stored.
     assert_eq!(held(store, chunk(20), Epoch(1), 1).await, Some(ChunkSums::of(&first).checksum()));
@@ -292,7 +316,10 @@ async fn a_record_is_never_replaced(store: &ChunkStore) {
 
 async fn a_chunk_has_one_writer_at_a_time(store: &ChunkStore) {
     let first = writer(store, chunk(24), 10).await;
-    assert_eq!(store.begin_write(chunk(24), Epoch(1), 10).await.err(), Some(StoreError::WriteInProgress));
+    assert_eq!(
+        store.begin_write(chunk(24), Epoch(1), 10).await.err(),
+        Some(StoreError::WriteInProgress)
+    );
     assert_eq!(store.load().writes, 1);
 
     drop(first);
@@ -318,7 +345,10 @@ async fn an_abandoned_write_leaves_nothing(store: &ChunkStore) {
 async fn what_does_not_fit_is_refused(store: &ChunkStore) {
     let count_before = store.load().chunk_count;
     for length in [0, u32::MAX] {
-        assert_eq!(store.begin_write(chunk(32), Epoch(1), length).await.err(), Some(StoreError::WrongLength));
+        assert_eq!(
+            store.begin_write(chunk(32), Epoch(1), length).await.err(),
+            Some(StoreError::WrongLength)
+        );
     }
 
     let bytes = content(32, 1000);
@@ -331,11 +361,17 @@ async fn what_does_not_fit_is_refused(store: &ChunkStore) {
 
     let mut too_few = writer(store, chunk(32), 1001).await;
     too_few.write(payload.clone()).await.unwrap();
-    assert_eq!(too_few.seal(&ChunkSums { length: 1001, ..sums.clone() }).await, Err(StoreError::WrongLength));
+    assert_eq!(
+        too_few.seal(&ChunkSums { length: 1001, ..sums.clone() }).await,
+        Err(StoreError::WrongLength)
+    );
 
     let mut other_sums = writer(store, chunk(32), 1000).await;
     other_sums.write(payload.clone()).await.unwrap();
-    assert_eq!(other_sums.seal(&ChunkSums { crcs: vec![], ..sums }).await, Err(StoreError::BadSums));
+    assert_eq!(
+        other_sums.seal(&ChunkSums { crcs: vec![], ..sums }).await,
+        Err(StoreError::BadSums)
+    );
 
     assert_eq!(get(store, chunk(32), Epoch(1)).await.err(), Some(StoreError::Missing));
     assert_eq!(store.load().chunk_count, count_before);
@@ -347,7 +383,9 @@ async fn writers_do_not_mix(store: &ChunkStore) {
         .map(|number| {
             let store = store.clone();
             let size = 1 + (number as u32 - 40) * 30_011;
-            scope.spawn_request(async move { put(&store, chunk(number), Epoch(1), &content(number, size)).await })
+            scope.spawn_request(async move {
+                put(&store, chunk(number), Epoch(1), &content(number, size)).await
+            })
         })
         .collect();
     for task in tasks {
@@ -368,14 +406,25 @@ async fn reads_return_the_requested_range(store: &ChunkStore) {
     assert_eq!(store.load().reads, 1);
 
     let last_block = size / BLOCK_BYTES * BLOCK_BYTES;
-    for (from, end) in [(0, 1), (1, 4), (5, 50), (5, u32::MAX / BLOCK_BYTES), (last_block / BLOCK_BYTES, 99), (7, 7)] {
+    for (from, end) in [
+        (0, 1),
+        (1, 4),
+        (5, 50),
+        (5, u32::MAX / BLOCK_BYTES),
+        (last_block / BLOCK_BYTES, 99),
+        (7, 7),
+    ] {
         let from = from * BLOCK_BYTES;
         let end = end * BLOCK_BYTES;
         let expected = &bytes[from as usize..end.min(size).min(from + READ_BYTES_MAX) as usize];
         assert_eq!(reader.read(from, end).await.unwrap(), expected, "{from} to {end}");
     }
 
-    assert_eq!(reader.read(BLOCK_BYTES, BLOCK_BYTES + 1).await.unwrap().len(), BLOCK_BYTES as usize, "whole blocks");
+    assert_eq!(
+        reader.read(BLOCK_BYTES, BLOCK_BYTES + 1).await.unwrap().len(),
+        BLOCK_BYTES as usize,
+        "whole blocks"
+    );
     assert!(reader.read(last_block + BLOCK_BYTES, u32::MAX).await.unwrap().is_empty());
 }
 
@@ -403,15 +452,24 @@ async fn held_chunks_of_a_group_are_listed(store: &ChunkStore) {
 }
 
 async fn a_store_belongs_to_one_cluster(store: &ChunkStore) {
-    let membership = |cluster, key| StoreMembership { cluster: ClusterId(cluster).into(), key: StoreKey([key; 32]) };
+    let membership = |cluster, key| StoreMembership {
+        cluster: ClusterId(cluster).into(),
+        key: StoreKey([key; 32]),
+    };
     store.join(membership(5, 1)).await.unwrap();
     store.join(membership(5, 2)).await.unwrap();
 
     assert_eq!(store.join(membership(6, 3)).await, Err(StoreError::WrongCluster));
-    assert_eq!((store.cluster(), store.key()), (Some(ClusterId(5).into()), Some(StoreKey([2; 32]))));
+    assert_eq!(
+        (store.cluster(), store.key()),
+        (Some(ClusterId(5).into()), Some(StoreKey([2; 32])))
+    );
 }
 
 async fn a_held_chunk_is_not_written_again(store: &ChunkStore) {
     let bytes = content(90, 5000);
-    assert_eq!(held(store, chunk(90), Epoch(1), 5000).await, Some(ChunkSums::of(&bytes).checksum()));
+    assert_eq!(
+        held(store, chunk(90), Epoch(1), 5000).await,
+        Some(ChunkSums::of(&bytes).checksum())
+    );
 }

@@ -1,9 +1,10 @@
 //! The records that are known to be damaged.
 //!
-//! A damaged record is not reported as stored, is reported to the metadata leader as damaged, and can be replaced by
-//! the same content.
+//! A damaged record is not reported as stored, is reported to the metadata leader as damaged, and
+//! can be replaced by the same content.
 //!
-//! The list is in memory only. After a restart, the next read of a damaged record finds the damage again. A damaged record that recovery finds may be in this list without being in the index.
+//! The list is in memory only. After a restart, the next read of a damaged record finds the damage
+//! again. A damaged record that recovery finds may be in this list without being in the index.
 
 use super::index::Location;
 use super::lost::ShortSegments;
@@ -33,7 +34,11 @@ impl DamagedRecords {
     /// Creates an empty list. Damaged records are reported through `reports`.
     #[must_use]
     pub fn new(reports: ReportOutbox) -> DamagedRecords {
-        DamagedRecords { records: Mutex::default(), short_segments: ShortSegments::default(), reports }
+        DamagedRecords {
+            records: Mutex::default(),
+            short_segments: ShortSegments::default(),
+            reports,
+        }
     }
 
     /// Adds a damaged record to the list and reports it. Returns true if the record was added.
@@ -59,7 +64,8 @@ impl DamagedRecords {
     /// Returns true if the record at this location is known to be damaged.
     #[must_use]
     pub fn contains(&self, key: &RecordKey, location: &Location) -> bool {
-        self.short_segments.has_lost(location) || self.records.lock().get(key) == Some(&location.sequence)
+        self.short_segments.has_lost(location)
+            || self.records.lock().get(key) == Some(&location.sequence)
     }
 
     /// Returns true if a record with this key is known to be damaged and was not replaced.

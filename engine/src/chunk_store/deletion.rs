@@ -1,9 +1,10 @@
 //! Deletes records, and frees their disk space.
 //!
-//! A deleted record becomes a *hole*. First, one synced batch removes the record from the index and adds the hole to a
-//! list. Then the region of the record is freed, or the record is marked as invalid if the file system cannot free parts
-//! of a file. Once this is durable, the hole leaves the list. The next start does the same for the holes that a crash has
-//! left, before it scans the segments. So a deleted record does not come back, and its space is not lost.
+//! A deleted record becomes a *hole*. First, one synced batch removes the record from the index and
+//! adds the hole to a list. Then the region of the record is freed, or the record is marked as
+//! invalid if the file system cannot free parts of a file. Once this is durable, the hole leaves
+//! the list. The next start does the same for the holes that a crash has left, before it scans the
+//! segments. So a deleted record does not come back, and its space is not lost.
 //!
 //! Deletions run on the flush worker, because all fdatasyncs do.
 
@@ -65,7 +66,10 @@ impl BlobDeletion {
 
         for _ in 0..BLOBS_AT_ONCE {
             let after = self.resume_after.take();
-            let Some(blob) = after.map(|after| after.chunk.blob).or_else(|| self.blobs.next()) else { break };
+            let Some(blob) = after.map(|after| after.chunk.blob).or_else(|| self.blobs.next())
+            else {
+                break;
+            };
             blocked_blobs.push(stored.claims.block(blob).ok_or(StoreError::WriteInProgress)?);
 
             let limit = RECORDS_AT_ONCE - records.len();
@@ -98,7 +102,10 @@ impl ClaimedRecords {
 
         for key in keys {
             let Some(claim) = stored.claims.claim(*key) else { continue };
-            let location = stored.index.get(key).map_err(|error| stored.health.fail(&error, "read the index"))?;
+            let location = stored
+                .index
+                .get(key)
+                .map_err(|error| stored.health.fail(&error, "read the index"))?;
             records.extend(location.map(|location| IndexedRecord { key: *key, location }));
             claims.push(claim);
         }
@@ -113,7 +120,9 @@ impl ClaimedRecords {
 
     /// Deletes the records and frees their space. Must run on the flush worker.
     ///
-    /// Fails if a record's space cannot be freed, because rebuilding the index would bring that record back. A retry succeeds, since the record has left the index, and every later deletion tries again to free the space.
+    /// Fails if a record's space cannot be freed, because rebuilding the index would bring that
+    /// record back. A retry succeeds, since the record has left the index, and every later deletion
+    /// tries again to free the space.
     pub fn delete(&self, stored: &StoredRecords) -> Result<DeletionCounts, StoreError> {
         if stored.health.is_failed() {
             return Err(StoreError::Failed);
@@ -153,7 +162,10 @@ impl ClaimedRecords {
             return Err(StoreError::WriteFailed(io::ErrorKind::Other));
         }
 
-        Ok(DeletionCounts { chunks: totals_before.chunks - totals.chunks, bytes: totals_before.bytes - totals.bytes })
+        Ok(DeletionCounts {
+            chunks: totals_before.chunks - totals.chunks,
+            bytes: totals_before.bytes - totals.bytes,
+        })
     }
 
     /// Narrows the deletion to the records at these `indexes` of [`keys`](Self::keys).

@@ -1,8 +1,9 @@
 //! Group commit: records that were completed while the disk was busy become durable together.
 //!
-//! A flush takes all waiting records, writes their last pieces, syncs each of their segments once (and the directory, if a
-//! segment is new), adds the records to the index, and then replies to their writers. After a failed fdatasync the content of
-//! the disk is unknown, so the store accepts no more work.
+//! A flush takes all waiting records, writes their last pieces, syncs each of their segments once
+//! (and the directory, if a segment is new), adds the records to the index, and then replies to
+//! their writers. After a failed fdatasync the content of the disk is unknown, so the store accepts
+//! no more work.
 
 use super::StoreError;
 use super::index::{IndexedRecord, Location};
@@ -40,7 +41,8 @@ pub struct WriteWorkers {
     pub flushes: Worker,
     /// Complete records that wait for the next flush.
     pub sealed: Batcher<Sealed>,
-    /// The sequence number of the next record, which its header and trailer both contain. Starts at a random number.
+    /// The sequence number of the next record, which its header and trailer both contain. Starts at
+    /// a random number.
     pub next_sequence: AtomicU64,
     /// Counts the running calls of `ChunkWriter::begin`, for the hang detector.
     pub starting_writes: Gauge,
@@ -83,7 +85,12 @@ impl WriteWorkers {
     }
 
     /// Writes pieces of records one after the other, starting at `offset`. Blocks the thread.
-    pub fn write(&self, segment: &Segment, offset: u64, pieces: &[IoSlice<'_>]) -> Result<(), StoreError> {
+    pub fn write(
+        &self,
+        segment: &Segment,
+        offset: u64,
+        pieces: &[IoSlice<'_>],
+    ) -> Result<(), StoreError> {
         if self.stored.health.writes_closed.load(Ordering::Acquire) {
             return Err(StoreError::Stopping);
         }
@@ -101,7 +108,8 @@ impl WriteWorkers {
     pub fn enqueue(self: &Arc<Self>, sealed: Sealed) {
         let workers = self.clone();
         self.sealed.add(sealed, async move |batch| {
-            let outcomes = workers.flushes.clone().run(move || workers.write_and_flush(batch)).await;
+            let outcomes =
+                workers.flushes.clone().run(move || workers.write_and_flush(batch)).await;
             for (sealed, outcome) in outcomes.into_iter().flatten() {
                 sealed.complete(outcome);
             }
@@ -114,7 +122,8 @@ impl WriteWorkers {
         batch.sort_by_key(|sealed| sealed.header.position);
         let mut write_results = Vec::with_capacity(batch.len());
         for run in batch.chunk_by(Sealed::shares_write_with) {
-            let pieces: Vec<IoSlice<'_>> = run.iter().map(|sealed| IoSlice::new(&sealed.last.buffer)).collect();
+            let pieces: Vec<IoSlice<'_>> =
+                run.iter().map(|sealed| IoSlice::new(&sealed.last.buffer)).collect();
             let result = self.write(&run[0].region.segment, run[0].last.offset, &pieces);
             write_results.extend(std::iter::repeat_n(result, run.len()));
         }
@@ -159,7 +168,9 @@ impl WriteWorkers {
     fn add_to_index(&self, batch: &[Sealed]) -> Result<(), StoreError> {
         let old_records: Vec<IndexedRecord> = batch
             .iter()
-            .filter_map(|sealed| sealed.replaces.map(|location| IndexedRecord { key: sealed.header.key, location }))
+            .filter_map(|sealed| {
+                sealed.replaces.map(|location| IndexedRecord { key: sealed.header.key, location })
+            })
             .collect();
 
         let mut totals = *self.stored.totals.lock();
@@ -172,7 +183,11 @@ impl WriteWorkers {
 
         self.stored
             .index
-            .commit(batch.iter().map(|sealed| (sealed.header.key, sealed.location())), &old_records, &totals)
+            .commit(
+                batch.iter().map(|sealed| (sealed.header.key, sealed.location())),
+                &old_records,
+                &totals,
+            )
             .map_err(|error| self.stored.health.fail(&error, "enter chunks into the index"))?;
         *self.stored.totals.lock() = totals;
 
@@ -187,8 +202,10 @@ impl WriteWorkers {
 
     /// Syncs each segment of the batch once, and the directory if a segment is new.
     fn sync(&self, batch: &[Sealed]) -> io::Result<()> {
-        let segments: BTreeMap<u32, _> =
-            batch.iter().map(|sealed| (sealed.region.segment.number, &sealed.region.segment)).collect();
+        let segments: BTreeMap<u32, _> = batch
+            .iter()
+            .map(|sealed| (sealed.region.segment.number, &sealed.region.segment))
+            .collect();
         for segment in segments.values() {
             segment.file.sync_data()?;
         }
@@ -216,7 +233,8 @@ impl Sealed {
 
     /// Tries to mark the record as invalid on disk, after its fdatasync failed.
     ///
-    /// The data may be only in the page cache, where the next process would find it and consider it durable.
+    /// The data may be only in the page cache, where the next process would find it and consider it
+    /// durable.
     fn invalidate(&self) {
         let _ = self.region.segment.invalidate(&self.header);
     }
@@ -261,7 +279,9 @@ impl Drop for Region {
         let workers = self.workers.clone();
         let segment = self.segment.clone();
         let range = self.offset..self.offset + self.length;
-        // Pass an empty job through the write worker first, because it may still have writes queued for this region. Then free the region on the flush worker, which may block: file systems write out a range's cached pages before they free it.
+        // Pass an empty job through the write worker first, because it may still have writes queued
+        // for this region. Then free the region on the flush worker, which may block: file systems
+        // write out a range's cached pages before they free it.
         self.workers.writes.post(
             || (),
             move |()| {

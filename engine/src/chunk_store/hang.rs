@@ -1,7 +1,8 @@
 //! Detects a disk that neither finishes its work nor returns an error.
 //!
-//! The disk *hangs* if one kind of job has been running for [`DISK_HANGS_AFTER_MS`], and no job of this kind has ended. The
-//! store then refuses new chunks, and waiting writers fail, so that they continue on other nodes. The store accepts chunks again when the disk responds.
+//! The disk *hangs* if one kind of job has been running for [`DISK_HANGS_AFTER_MS`], and no job of
+//! this kind has ended. The store then refuses new chunks, and waiting writers fail, so that they
+//! continue on other nodes. The store accepts chunks again when the disk responds.
 //!
 //! Time is counted in checks, so a pause of the process counts as one check, however long it is.
 
@@ -36,10 +37,14 @@ impl WatchedJobs {
     }
 }
 
-/// Background task of a chunk store: keeps [`StoreHealth::hangs`](super::health::StoreHealth::hangs) up to date.
+/// Background task of a chunk store: keeps
+/// [`StoreHealth::hangs`](super::health::StoreHealth::hangs) up to date.
 pub async fn watch(workers: Weak<WriteWorkers>) -> Infallible {
-    let Some(gauges) = workers.upgrade().map(|workers| job_gauges(&workers)) else { return pending().await };
-    let mut job_kinds = gauges.map(|unfinished| WatchedJobs { unfinished, ended: 0, idle_checks: 0 });
+    let Some(gauges) = workers.upgrade().map(|workers| job_gauges(&workers)) else {
+        return pending().await;
+    };
+    let mut job_kinds =
+        gauges.map(|unfinished| WatchedJobs { unfinished, ended: 0, idle_checks: 0 });
 
     loop {
         tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
@@ -57,7 +62,10 @@ pub async fn watch(workers: Weak<WriteWorkers>) -> Infallible {
         workers.stored.health.hangs.send_replace(hangs);
         if hangs {
             let seconds = DISK_HANGS_AFTER_MS / 1000;
-            tracing::error!("the disk has not responded for {seconds} s; this node refuses new chunks until it does");
+            tracing::error!(
+                "the disk has not responded for {seconds} s; this node refuses new chunks until \
+                 it does"
+            );
         } else {
             tracing::info!("the disk responds again");
         }

@@ -48,8 +48,13 @@ impl StoreHealth {
 
     /// Marks the store as failed, so that it accepts no more work.
     ///
-    /// Logs `error` and `what`, the action that failed. If the index is damaged, the next start rebuilds it. Always returns [`StoreError::Failed`]. Blocks the thread.
-    pub fn fail(&self, error: &(dyn std::error::Error + 'static), what: &'static str) -> StoreError {
+    /// Logs `error` and `what`, the action that failed. If the index is damaged, the next start
+    /// rebuilds it. Always returns [`StoreError::Failed`]. Blocks the thread.
+    pub fn fail(
+        &self,
+        error: &(dyn std::error::Error + 'static),
+        what: &'static str,
+    ) -> StoreError {
         tracing::error!(error, what, "the chunk store has failed and accepts no more work");
 
         if let Some(KeyValueError::Damaged(_)) = error.downcast_ref()

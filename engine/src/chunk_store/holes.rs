@@ -22,7 +22,8 @@ pub fn close_holes(
     let mut closed_holes = Vec::new();
     let mut changed_segments = BTreeMap::new();
 
-    // Free each run of adjacent holes with one call. Chunks that were written together are often deleted together.
+    // Free each run of adjacent holes with one call. Chunks that were written together are often
+    // deleted together.
     holes.sort_unstable_by_key(|hole| hole.location.position);
     for run in holes.chunk_by(|hole, next| end(hole) == next.location.position) {
         let position = run[0].location.position;

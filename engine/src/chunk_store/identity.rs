@@ -1,8 +1,9 @@
 //! The file `STORE`, which identifies a data directory.
 //!
-//! The file is replaced atomically: the new content is written to another file, synced, and renamed. `STORE.copy` has the
-//! same content, and is used if `STORE` is damaged or the disk cannot read it. A directory that has segments but no valid
-//! identity is refused, so that a store never gets a new identity for its old data.
+//! The file is replaced atomically: the new content is written to another file, synced, and
+//! renamed. `STORE.copy` has the same content, and is used if `STORE` is damaged or the disk cannot
+//! read it. A directory that has segments but no valid identity is refused, so that a store never
+//! gets a new identity for its old data.
 //!
 //! | bytes | |
 //! |---|---|
@@ -56,8 +57,8 @@ impl Identity {
     /// Returns `None` if `STORE` does not exist.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] if both files are damaged, [`io::ErrorKind::Unsupported`] if another version of this
-    /// program has written them in another format.
+    /// [`io::ErrorKind::InvalidData`] if both files are damaged, [`io::ErrorKind::Unsupported`] if
+    /// another version of this program has written them in another format.
     pub fn load(disk: &dyn Disk) -> io::Result<Option<Identity>> {
         read(disk, PATH).or_else(|error| match read(disk, COPY_PATH) {
             Ok(Some(identity)) => Ok(Some(identity)),
@@ -134,7 +135,10 @@ impl Identity {
             return Some(Identity { owner, membership: None });
         }
 
-        let cluster = ClusterIdentity { id: ClusterId(u128_at(bytes, 48)), history: History(u64_at(bytes, 64)) };
+        let cluster = ClusterIdentity {
+            id: ClusterId(u128_at(bytes, 48)),
+            history: History(u64_at(bytes, 64)),
+        };
         let key = StoreKey(array_at(bytes, 72));
         Some(Identity { owner, membership: Some(StoreMembership { cluster, key }) })
     }

@@ -1,9 +1,10 @@
 //! The index of chunk records: finds the record of a chunk and epoch.
 //!
-//! The index is a cache in a key-value store. A *checkpoint* is a position in the segments: the persisted index has
-//! every sealed record before that position, and a start scans only the records after it. An index without a checkpoint
-//! of this store is rebuilt from the segments. The totals, and the bytes that are used in each segment, change in the same
-//! batch as the records, so that all agree after a crash.
+//! The index is a cache in a key-value store. A *checkpoint* is a position in the segments: the
+//! persisted index has every sealed record before that position, and a start scans only the records
+//! after it. An index without a checkpoint of this store is rebuilt from the segments. The totals,
+//! and the bytes that are used in each segment, change in the same batch as the records, so that
+//! all agree after a crash.
 //!
 //! All methods block the thread, except [`ChunkIndex::get_cached`].
 
@@ -75,14 +76,16 @@ pub struct Location {
     pub position: Position,
     /// Offsets and lengths of the parts of the record.
     pub layout: Layout,
-    /// The sequence number of the record. If the chunk is written again, the new record has another one.
+    /// The sequence number of the record. If the chunk is written again, the new record has another
+    /// one.
     pub sequence: u64,
     /// The checksum of the whole chunk.
     pub checksum: Digest,
 }
 
 impl Location {
-    /// Returns the offset in the segment file after the trailer of the record. Only padding follows.
+    /// Returns the offset in the segment file after the trailer of the record. Only padding
+    /// follows.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.position.offset + self.layout.trailer_offset() + self.layout.trailer_bytes() as u64
@@ -91,7 +94,8 @@ impl Location {
 
 /// A record's key and location.
 ///
-/// This type also describes a *hole*: a record that has left the index, but whose space may not be free yet.
+/// This type also describes a *hole*: a record that has left the index, but whose space may not be
+/// free yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexedRecord {
     /// The chunk and the epoch of the record.
@@ -146,7 +150,9 @@ impl ChunkIndex {
     /// Enables the cache of the newest records, unless the index's last key cannot be read.
     #[must_use]
     pub fn with_cache(self) -> ChunkIndex {
-        let last = self.last().inspect_err(|error| tracing::warn!(%error, "cannot read the end of the chunk index"));
+        let last = self
+            .last()
+            .inspect_err(|error| tracing::warn!(%error, "cannot read the end of the chunk index"));
         ChunkIndex { newest: last.ok().map(|last| Mutex::new(NewestRecords::new(last))), ..self }
     }
 
@@ -174,32 +180,51 @@ impl ChunkIndex {
         let last = bound(Index(u32::MAX), Epoch(u32::MAX));
 
         let after = after.map(|after| encode_key(&after));
-        let start = after.as_ref().map_or(Bound::Included(&first[..]), |after| Bound::Excluded(&after[..]));
+        let start =
+            after.as_ref().map_or(Bound::Included(&first[..]), |after| Bound::Excluded(&after[..]));
         self.scan(start, Bound::Included(&last), limit)
     }
 
     /// Returns up to `limit` records, ordered by key, beginning after the key `after`.
-    pub fn list(&self, after: Option<RecordKey>, limit: usize) -> Result<Vec<IndexedRecord>, KeyValueError> {
+    pub fn list(
+        &self,
+        after: Option<RecordKey>,
+        limit: usize,
+    ) -> Result<Vec<IndexedRecord>, KeyValueError> {
         let after = after.map(|after| encode_key(&after));
-        let start = after.as_ref().map_or(Bound::Included(&[RECORD_TABLE][..]), |after| Bound::Excluded(&after[..]));
+        let start = after
+            .as_ref()
+            .map_or(Bound::Included(&[RECORD_TABLE][..]), |after| Bound::Excluded(&after[..]));
         self.scan(start, Bound::Excluded(&[RECORD_TABLE + 1]), limit)
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Vec<IndexedRecord>, KeyValueError> {
-        let record =
-            |(key, value): &Pair| Ok(IndexedRecord { key: decode_key(key)?, location: decode_location(value)? });
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<IndexedRecord>, KeyValueError> {
+        let record = |(key, value): &Pair| {
+            Ok(IndexedRecord { key: decode_key(key)?, location: decode_location(value)? })
+        };
         self.pairs.scan(start, end, limit)?.iter().map(record).collect()
     }
 
     /// Returns the highest key of all records.
     pub fn last(&self) -> Result<Option<RecordKey>, KeyValueError> {
-        let last = self.pairs.last(Bound::Included(&[RECORD_TABLE]), Bound::Excluded(&[RECORD_TABLE + 1]))?;
+        let last = self
+            .pairs
+            .last(Bound::Included(&[RECORD_TABLE]), Bound::Excluded(&[RECORD_TABLE + 1]))?;
         last.map(|(key, _)| decode_key(&key)).transpose()
     }
 
     /// Returns the key that was saved with [`ChunkIndex::save_scrubbed`].
     pub fn scrubbed(&self) -> Result<Option<RecordKey>, KeyValueError> {
-        self.pairs.get(&SCRUBBED_KEY)?.filter(|key| !key.is_empty()).map(|key| decode_key(&key)).transpose()
+        self.pairs
+            .get(&SCRUBBED_KEY)?
+            .filter(|key| !key.is_empty())
+            .map(|key| decode_key(&key))
+            .transpose()
     }
 
     /// Saves the key of the last scrubbed record. `None` restarts scrubbing from the beginning.
@@ -211,7 +236,8 @@ impl ChunkIndex {
 
     /// Atomically adds records to the index and sets its totals.
     ///
-    /// `replaced` lists the earlier records of the same chunks, which become holes. The changes survive a process crash, but not a power failure.
+    /// `replaced` lists the earlier records of the same chunks, which become holes. The changes
+    /// survive a process crash, but not a power failure.
     pub fn commit(
         &self,
         records: impl IntoIterator<Item = (RecordKey, Location)>,
@@ -275,7 +301,11 @@ impl ChunkIndex {
 
     /// Returns the removed records whose space may not be free yet.
     pub fn holes(&self) -> Result<Vec<IndexedRecord>, KeyValueError> {
-        let pairs = self.pairs.scan(Bound::Included(&[HOLE_TABLE]), Bound::Excluded(&[HOLE_TABLE + 1]), usize::MAX)?;
+        let pairs = self.pairs.scan(
+            Bound::Included(&[HOLE_TABLE]),
+            Bound::Excluded(&[HOLE_TABLE + 1]),
+            usize::MAX,
+        )?;
         pairs.iter().map(|(_, value)| decode_hole(value)).collect()
     }
 
@@ -308,7 +338,10 @@ impl ChunkIndex {
 
     /// Returns the position that was saved with [`ChunkIndex::save_log_position`], if any.
     pub fn log_position(&self) -> Result<Option<SignedPosition>, KeyValueError> {
-        self.pairs.get(&LOG_POSITION_KEY)?.map(|value| encoding::decode(&value).map_err(|_| damaged())).transpose()
+        self.pairs
+            .get(&LOG_POSITION_KEY)?
+            .map(|value| encoding::decode(&value).map_err(|_| damaged()))
+            .transpose()
     }
 
     /// Durably saves the newest known position of the metadata.
@@ -322,16 +355,19 @@ impl ChunkIndex {
     pub fn totals(&self) -> Result<Totals, KeyValueError> {
         match self.pairs.get(&TOTALS_KEY)? {
             None => Ok(Totals::default()),
-            Some(value) if value.len() == TOTALS_BYTES => {
-                Ok(Totals { chunks: u64_at(&value, 0), bytes: u64_at(&value, 8), next_segment: u32_at(&value, 16) })
-            }
+            Some(value) if value.len() == TOTALS_BYTES => Ok(Totals {
+                chunks: u64_at(&value, 0),
+                bytes: u64_at(&value, 8),
+                next_segment: u32_at(&value, 16),
+            }),
             Some(_) => Err(damaged()),
         }
     }
 
     /// Returns the last checkpoint. The index contains all records before this position.
     ///
-    /// Returns `None` if there is no checkpoint, or if it belongs to another store or has another format version.
+    /// Returns `None` if there is no checkpoint, or if it belongs to another store or has another
+    /// format version.
     pub fn checkpoint(&self) -> Result<Option<Position>, KeyValueError> {
         let Some(value) = self.pairs.get(&CHECKPOINT_KEY)? else { return Ok(None) };
         let is_valid = value.len() == CHECKPOINT_BYTES
@@ -363,7 +399,8 @@ impl ChunkIndex {
 
     /// Deletes the whole index.
     ///
-    /// The checkpoint has the lowest key and is deleted first, so a crash cannot leave a partial index that looks complete.
+    /// The checkpoint has the lowest key and is deleted first, so a crash cannot leave a partial
+    /// index that looks complete.
     pub fn clear(&self) -> Result<(), KeyValueError> {
         assert!(self.newest.is_none(), "only recovery clears the index");
 
@@ -381,7 +418,11 @@ impl ChunkIndex {
 /// Returns the keys of all records in the chunk index that is stored in the key-value store `view`.
 pub fn indexed(view: &dyn KeyValueView) -> Result<BTreeSet<RecordKey>, KeyValueError> {
     let mut keys = BTreeSet::new();
-    for page in key_value::pages(view, Bound::Included(&[RECORD_TABLE]), Bound::Excluded(&[RECORD_TABLE + 1])) {
+    for page in key_value::pages(
+        view,
+        Bound::Included(&[RECORD_TABLE]),
+        Bound::Excluded(&[RECORD_TABLE + 1]),
+    ) {
         for (key, _) in page? {
             keys.insert(decode_key(&key)?);
         }
@@ -395,12 +436,18 @@ fn damaged() -> KeyValueError {
 
 fn put_totals(batch: &mut Batch, totals: &Totals) {
     let Totals { chunks, bytes, next_segment } = totals;
-    batch.put(TOTALS_KEY, [&chunks.to_le_bytes()[..], &bytes.to_le_bytes(), &next_segment.to_le_bytes()].concat());
+    batch.put(
+        TOTALS_KEY,
+        [&chunks.to_le_bytes()[..], &bytes.to_le_bytes(), &next_segment.to_le_bytes()].concat(),
+    );
 }
 
 fn put_holes(batch: &mut Batch, holes: &[IndexedRecord]) {
     for hole in holes {
-        batch.put(hole_key(hole), [&encode_key(&hole.key)[..], &encode_location(&hole.location)].concat());
+        batch.put(
+            hole_key(hole),
+            [&encode_key(&hole.key)[..], &encode_location(&hole.location)].concat(),
+        );
     }
 }
 
@@ -415,7 +462,8 @@ fn decode_hole(value: &[u8]) -> Result<IndexedRecord, KeyValueError> {
     Ok(IndexedRecord { key: decode_key(key)?, location: decode_location(location)? })
 }
 
-/// Encodes the key as big endian, so that records are ordered by file, random number, chunk and epoch.
+/// Encodes the key as big endian, so that records are ordered by file, random number, chunk and
+/// epoch.
 fn encode_key(key: &RecordKey) -> [u8; KEY_BYTES] {
     let mut bytes = [RECORD_TABLE; KEY_BYTES];
     bytes[1..9].copy_from_slice(&key.chunk.blob.number.0.to_be_bytes());
@@ -431,7 +479,10 @@ fn decode_key(bytes: &[u8]) -> Result<RecordKey, KeyValueError> {
     let read_u32 = |at| u32::from_be_bytes(array_at(&bytes, at));
 
     let blob = BlobId { number: BlobNumber(read_u64(1)), random: read_u64(9) };
-    Ok(RecordKey { chunk: ChunkId { blob, index: Index(read_u32(17)) }, epoch: Epoch(read_u32(21)) })
+    Ok(RecordKey {
+        chunk: ChunkId { blob, index: Index(read_u32(17)) },
+        epoch: Epoch(read_u32(21)),
+    })
 }
 
 fn encode_location(location: &Location) -> Vec<u8> {

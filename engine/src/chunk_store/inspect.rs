@@ -1,9 +1,9 @@
-//! Reads the records of a data directory from its segment files, even if its chunk store is running, damaged or
-//! stopped.
+//! Reads the records of a data directory from its segment files, even if its chunk store is
+//! running, damaged or stopped.
 //!
-//! This module is for consistency checks. It does not use the index, which is only a cache (see [`indexed`]), and does
-//! not change or lock anything. Unlike recovery, it also compares payload with its SHA-256 checksums. All functions
-//! block the thread.
+//! This module is for consistency checks. It does not use the index, which is only a cache (see
+//! [`indexed`]), and does not change or lock anything. Unlike recovery, it also compares payload
+//! with its SHA-256 checksums. All functions block the thread.
 
 pub use super::index::indexed;
 pub use super::record::{Owner, Position, RecordKey};
@@ -34,7 +34,8 @@ pub struct StoreOwner {
 /// A record with a valid header, as found in a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredRecord {
-    /// The chunk, and the epoch in which it was written. Each new assignment of storage nodes starts an epoch.
+    /// The chunk, and the epoch in which it was written. Each new assignment of storage nodes
+    /// starts an epoch.
     pub key: RecordKey,
     /// Position at which the record starts.
     pub position: Position,
@@ -49,10 +50,11 @@ pub struct StoredRecord {
 /// Whether a record with a valid header is complete and undamaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordCondition {
-    /// The record is complete, and its payload matches its checksums. Contains the chunk's checksum.
+    /// The record is complete, and its payload matches its checksums. Contains the chunk's
+    /// checksum.
     Whole(Digest),
-    /// The record is complete, but its payload does not match its checksums. Contains the chunk's checksum from the
-    /// trailer.
+    /// The record is complete, but its payload does not match its checksums. Contains the chunk's
+    /// checksum from the trailer.
     Damaged(Digest),
     /// The record has no valid trailer: its write never finished, or the trailer is damaged.
     Unsealed,
@@ -64,7 +66,8 @@ pub enum RecordCondition {
 
 /// A cache of verified chunk checksums, which avoids hashing the same content twice.
 ///
-/// Each entry has CRCs and SHA-256 digests that are known to describe the same bytes. Further records with these checksums need only the CRC check.
+/// Each entry has CRCs and SHA-256 digests that are known to describe the same bytes. Further
+/// records with these checksums need only the CRC check.
 #[derive(Debug, Default)]
 pub struct VerifiedSums(BTreeMap<Digest, ChunkSums>);
 
@@ -82,7 +85,8 @@ impl StoredRecord {
     }
 }
 
-/// Returns the chunk store and the cluster that a data directory belongs to, or `None` if there is no store yet.
+/// Returns the chunk store and the cluster that a data directory belongs to, or `None` if there is
+/// no store yet.
 ///
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] if the file `STORE` is damaged or has another format version.
@@ -138,7 +142,11 @@ impl<'f> SegmentReader<'f> {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn new(file: &'f dyn DiskFile, owner: Owner, from: Position) -> io::Result<SegmentReader<'f>> {
+    pub fn new(
+        file: &'f dyn DiskFile,
+        owner: Owner,
+        from: Position,
+    ) -> io::Result<SegmentReader<'f>> {
         Ok(SegmentReader { file, scan: Scan::new(file, owner, from)? })
     }
 
@@ -146,13 +154,18 @@ impl<'f> SegmentReader<'f> {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn next_record(&mut self, verified_sums: &mut VerifiedSums) -> io::Result<Option<StoredRecord>> {
+    pub fn next_record(
+        &mut self,
+        verified_sums: &mut VerifiedSums,
+    ) -> io::Result<Option<StoredRecord>> {
         let ExaminedItem::Region(header, condition) = self.scan.examine()? else { return Ok(None) };
         let condition = match condition {
             Condition::Whole(checksum) if self.matches_sha256(&header, verified_sums)? => {
                 RecordCondition::Whole(checksum)
             }
-            Condition::Whole(checksum) | Condition::Damaged(checksum) => RecordCondition::Damaged(checksum),
+            Condition::Whole(checksum) | Condition::Damaged(checksum) => {
+                RecordCondition::Damaged(checksum)
+            }
             Condition::Unsealed => RecordCondition::Unsealed,
             Condition::Unreadable => RecordCondition::Unreadable,
             Condition::Dead => RecordCondition::Dead,
@@ -165,12 +178,20 @@ impl<'f> SegmentReader<'f> {
 
     /// Returns true if the payload matches the SHA-256 checksums in the record's trailer.
     ///
-    /// If only the CRCs match, the stored bytes differ from the bytes that were verified on arrival.
-    fn matches_sha256(&self, header: &Header, verified_sums: &mut VerifiedSums) -> io::Result<bool> {
+    /// If only the CRCs match, the stored bytes differ from the bytes that were verified on
+    /// arrival.
+    fn matches_sha256(
+        &self,
+        header: &Header,
+        verified_sums: &mut VerifiedSums,
+    ) -> io::Result<bool> {
         let layout = &header.layout;
         let mut trailer = vec![0; layout.trailer_bytes()];
-        let bytes_read = self.file.read_at(header.position.offset + layout.trailer_offset(), &mut trailer)?;
-        let Some(trailer) = Trailer::decode(&trailer[..bytes_read], layout.payload_length) else { return Ok(false) };
+        let bytes_read =
+            self.file.read_at(header.position.offset + layout.trailer_offset(), &mut trailer)?;
+        let Some(trailer) = Trailer::decode(&trailer[..bytes_read], layout.payload_length) else {
+            return Ok(false);
+        };
 
         let checksum = trailer.sums.checksum();
         if verified_sums.0.get(&checksum) == Some(&trailer.sums) {
@@ -183,7 +204,8 @@ impl<'f> SegmentReader<'f> {
         let mut window = vec![0; WINDOW_BYTES.min(layout.payload_length as usize)];
         while offset < end {
             let read_length = window.len().min((end - offset) as usize);
-            let bytes_read = self.file.read_at(header.position.offset + offset, &mut window[..read_length])?;
+            let bytes_read =
+                self.file.read_at(header.position.offset + offset, &mut window[..read_length])?;
             if bytes_read == 0 {
                 return Ok(false);
             }

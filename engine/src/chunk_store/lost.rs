@@ -1,7 +1,7 @@
 //! Finds indexed records whose segment file is missing or too short.
 //!
-//! Such a record is *lost*. It stays in the index until it is replaced or deleted, so it is readable again if an operator puts
-//! the file back.
+//! Such a record is *lost*. It stays in the index until it is replaced or deleted, so it is
+//! readable again if an operator puts the file back.
 
 use super::StoreError;
 use super::index::{ChunkIndex, Location};
@@ -35,7 +35,9 @@ impl ShortSegments {
                     short_segments.0.insert(number, length);
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(%error, path = segment::path(number), "cannot open a segment"),
+                Err(error) => {
+                    tracing::warn!(%error, path = segment::path(number), "cannot open a segment")
+                }
             }
         }
 
@@ -44,7 +46,12 @@ impl ShortSegments {
             match lost_counts.get(number) {
                 Some(chunks) => {
                     let path = segment::path(*number);
-                    tracing::error!(path, length, chunks, "a segment is missing or too short; its chunks are reported");
+                    tracing::error!(
+                        path,
+                        length,
+                        chunks,
+                        "a segment is missing or too short; its chunks are reported"
+                    );
                 }
                 // Nothing is lost: the missing end of the file had only deleted records.
                 None => index.shorten_segment(*number, *length)?,

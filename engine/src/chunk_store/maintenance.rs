@@ -78,8 +78,8 @@ impl ChunkStore {
     /// Durably deletes all chunks of these blobs, and frees their disk space.
     ///
     /// # Errors
-    /// [`StoreError::WriteInProgress`] if a chunk of these blobs is being written. Other chunks may already be deleted by then.
-    /// [`StoreError::Stopping`], [`StoreError::Failed`].
+    /// [`StoreError::WriteInProgress`] if a chunk of these blobs is being written. Other chunks may
+    /// already be deleted by then. [`StoreError::Stopping`], [`StoreError::Failed`].
     pub async fn delete(&self, blobs: Vec<BlobId>) -> Result<DeletionCounts, StoreError> {
         self.stored.health.check()?;
 
@@ -118,7 +118,8 @@ impl ChunkStore {
 
     /// Claims these chunks for [`ChunkStore::delete_claimed`].
     ///
-    /// Skips chunks that do not exist or are being written. The claimed chunks cannot be written until the result is dropped.
+    /// Skips chunks that do not exist or are being written. The claimed chunks cannot be written
+    /// until the result is dropped.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
@@ -132,16 +133,27 @@ impl ChunkStore {
     ///
     /// # Errors
     /// As for [`ChunkStore::delete`].
-    pub async fn delete_claimed(&self, records: ClaimedRecords) -> Result<DeletionCounts, StoreError> {
+    pub async fn delete_claimed(
+        &self,
+        records: ClaimedRecords,
+    ) -> Result<DeletionCounts, StoreError> {
         let stored = self.stored.clone();
-        self.workers.flushes.run(move || records.delete(&stored)).await.map_err(|_| StoreError::Stopping)?
+        self.workers
+            .flushes
+            .run(move || records.delete(&stored))
+            .await
+            .map_err(|_| StoreError::Stopping)?
     }
 
     /// Returns up to `limit` stored chunks, ordered by key, beginning after the key `after`.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
-    pub async fn list(&self, after: Option<RecordKey>, limit: usize) -> Result<Vec<StoredChunk>, StoreError> {
+    pub async fn list(
+        &self,
+        after: Option<RecordKey>,
+        limit: usize,
+    ) -> Result<Vec<StoredChunk>, StoreError> {
         let describe = |stored: &StoredRecords, record: &IndexedRecord| StoredChunk {
             key: record.key,
             checksum: record.location.checksum,
@@ -150,7 +162,12 @@ impl ChunkStore {
         };
 
         self.look_up(move |stored| {
-            Ok(stored.index.list(after, limit)?.iter().map(|record| describe(stored, record)).collect())
+            Ok(stored
+                .index
+                .list(after, limit)?
+                .iter()
+                .map(|record| describe(stored, record))
+                .collect())
         })
         .await
     }
@@ -234,7 +251,8 @@ impl ChunkStore {
         self.save(Allocator::make_space_for_index, move |index| index.save_scrubbed(last)).await
     }
 
-    /// Returns the newest position of the metadata that this store has saved. It is lost when the index is rebuilt.
+    /// Returns the newest position of the metadata that this store has saved. It is lost when the
+    /// index is rebuilt.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].
@@ -247,7 +265,8 @@ impl ChunkStore {
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Full`], [`StoreError::Failed`].
     pub async fn save_log_position(&self, position: SignedPosition) -> Result<(), StoreError> {
-        self.save(Allocator::make_space_for_index, move |index| index.save_log_position(position)).await
+        self.save(Allocator::make_space_for_index, move |index| index.save_log_position(position))
+            .await
     }
 
     /// Runs `read` on a blocking thread. An index error marks the store as failed.
@@ -258,7 +277,8 @@ impl ChunkStore {
         self.stored.health.check()?;
 
         let stored = self.stored.clone();
-        let read = move || read(&stored).map_err(|error| stored.health.fail(&error, "read the index"));
+        let read =
+            move || read(&stored).map_err(|error| stored.health.fail(&error, "read the index"));
         scope_blocking(&self.stored.scope, read).await
     }
 
@@ -280,7 +300,8 @@ impl ChunkStore {
 
     /// Returns how far this store has worked through the metadata's list of freed blobs.
     ///
-    /// All blobs before this number are deleted. The number can go back after a power failure, or when the index is rebuilt.
+    /// All blobs before this number are deleted. The number can go back after a power failure, or
+    /// when the index is rebuilt.
     ///
     /// # Errors
     /// [`StoreError::Stopping`], [`StoreError::Failed`].

@@ -1,6 +1,8 @@
 //! An in-memory cache of the index entries with the highest keys.
 //!
-//! Blob numbers grow, so a new chunk nearly always has one of the highest keys. The cache lets the store write such a chunk, and find it soon afterwards, without reading the index on a blocking thread.
+//! Blob numbers grow, so a new chunk nearly always has one of the highest keys. The cache lets the
+//! store write such a chunk, and find it soon afterwards, without reading the index on a blocking
+//! thread.
 
 use super::index::Location;
 use super::record::RecordKey;
@@ -61,7 +63,8 @@ mod tests {
     fn a_record_is_never_said_to_be_absent_because_it_was_dropped_from_memory() {
         let key = |number: usize| RecordKey { chunk: chunk(number as u64), epoch: Epoch(1) };
         let position = Position { segment: 0, offset: 0 };
-        let location = Location { position, layout: Layout::of(1), sequence: 0, checksum: Digest::of(b"") };
+        let location =
+            Location { position, layout: Layout::of(1), sequence: 0, checksum: Digest::of(b"") };
         let mut newest = NewestRecords::new(Some(key(10)));
         assert_eq!([10, 11].map(|number| newest.get(&key(number))), [None, Some(None)]);
 

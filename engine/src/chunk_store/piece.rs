@@ -23,7 +23,8 @@ impl Piece {
         let payload_start = u64::from(layout.payload_offset + from);
         let start = if from == 0 { 0 } else { payload_start };
         let is_last = (layout.payload_length - from) as usize <= DISK_PIECE_BYTES;
-        let end = if is_last { layout.record_length } else { payload_start + DISK_PIECE_BYTES as u64 };
+        let end =
+            if is_last { layout.record_length } else { payload_start + DISK_PIECE_BYTES as u64 };
 
         let buffer = DiskBuffer::new((end - start) as usize);
         let mut piece = Piece { offset: header.position.offset + start, buffer, filled: 0 };

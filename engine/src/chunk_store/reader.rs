@@ -24,7 +24,8 @@ const RECENT_READS_MAX: usize = 32 * 1024;
 
 /// The recently read pieces, each identified by its record and its index in the chunk.
 ///
-/// The first read of a piece bypasses the page cache, which saves a copy. A repeated read fills the page cache.
+/// The first read of a piece bypasses the page cache, which saves a copy. A repeated read fills the
+/// page cache.
 pub struct RecentReads(Mutex<Cache<(RecordKey, u32), ()>>);
 
 impl Default for RecentReads {
@@ -56,15 +57,22 @@ struct Record {
     segment: Arc<Segment>,
     location: Location,
     sums: ChunkSums,
-    /// The whole payload if the chunk is small. `None` for larger chunks, which are read from the disk in parts.
+    /// The whole payload if the chunk is small. `None` for larger chunks, which are read from the
+    /// disk in parts.
     small_payload: Option<Bytes>,
 }
 
 impl ChunkReader {
     /// Opens the record with this key and reads its trailer. Blocks the thread.
-    pub(super) fn open(stored: Arc<StoredRecords>, key: RecordKey) -> Result<ChunkReader, StoreError> {
+    pub(super) fn open(
+        stored: Arc<StoredRecords>,
+        key: RecordKey,
+    ) -> Result<ChunkReader, StoreError> {
         let look_up = || {
-            let location = stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
+            let location = stored
+                .index
+                .get(&key)
+                .map_err(|error| stored.health.fail(&error, "read the index"))?;
             location.ok_or(StoreError::Missing)
         };
 
@@ -87,7 +95,8 @@ impl ChunkReader {
         Ok(ChunkReader::new(stored, record))
     }
 
-    /// Opens the record with this key if it is small, in memory and intact. Does not wait for the disk.
+    /// Opens the record with this key if it is small, in memory and intact. Does not wait for the
+    /// disk.
     pub(super) fn open_cached(stored: &Arc<StoredRecords>, key: RecordKey) -> Option<ChunkReader> {
         if stored.health.closed.load(Ordering::Acquire) {
             return None;
@@ -121,11 +130,12 @@ impl ChunkReader {
 
     /// Reads the chunk's bytes from `from` to `end`, but at most [`DISK_PIECE_BYTES`].
     ///
-    /// `from` must be a multiple of 64 KiB. `end` is rounded up to a multiple of 64 KiB or to the end of the chunk. Returns no bytes if `from` is the end of the chunk.
+    /// `from` must be a multiple of 64 KiB. `end` is rounded up to a multiple of 64 KiB or to the
+    /// end of the chunk. Returns no bytes if `from` is the end of the chunk.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] if the disk returns other bytes than were written. [`StoreError::Unreadable`] if the
-    /// disk returns an error.
+    /// [`StoreError::Damaged`] if the disk returns other bytes than were written.
+    /// [`StoreError::Unreadable`] if the disk returns an error.
     pub async fn read(&self, from: u32, end: u32) -> Result<Bytes, StoreError> {
         let length = self.record.sums.length;
         let end = end.min(length).next_multiple_of(BLOCK_BYTES).min(length);
@@ -141,8 +151,11 @@ impl ChunkReader {
         let stored = self.stored.clone();
         let read = move || {
             let mut buffer = DiskBuffer::new(read_length);
-            let result = record.read(&stored, from, &mut buffer).map(|()| Bytes::from_owner(buffer));
-            result.inspect_err(|error| stored.remember_if_damaged(*error, record.key, &record.location))
+            let result =
+                record.read(&stored, from, &mut buffer).map(|()| Bytes::from_owner(buffer));
+            result.inspect_err(|error| {
+                stored.remember_if_damaged(*error, record.key, &record.location)
+            })
         };
         self.stored.scope.blocking(read).await.map_err(|_| StoreError::Stopping)?
     }
@@ -153,7 +166,8 @@ impl ChunkReader {
     pub async fn found_damaged(&self) {
         let record = self.record.clone();
         let stored = self.stored.clone();
-        let remember = move || stored.remember_if_damaged(StoreError::Damaged, record.key, &record.location);
+        let remember =
+            move || stored.remember_if_damaged(StoreError::Damaged, record.key, &record.location);
         // A store that is stopping does not report damaged records.
         let _ = self.stored.scope.blocking(remember).await;
     }
@@ -167,8 +181,14 @@ impl Drop for ChunkReader {
 
 /// Logs, counts and converts the IO error of a read.
 ///
-/// A missing segment file means [`StoreError::Damaged`], because its records are lost. All other errors mean [`StoreError::Unreadable`], because the data may be intact.
-fn unreadable(stored: &StoredRecords, key: &RecordKey, position: Position, error: &io::Error) -> StoreError {
+/// A missing segment file means [`StoreError::Damaged`], because its records are lost. All other
+/// errors mean [`StoreError::Unreadable`], because the data may be intact.
+fn unreadable(
+    stored: &StoredRecords,
+    key: &RecordKey,
+    position: Position,
+    error: &io::Error,
+) -> StoreError {
     tracing::error!(%key, ?position, %error, "a chunk cannot be read");
     stored.reads.errors.fetch_add(1, Ordering::Relaxed);
 
@@ -180,7 +200,11 @@ fn unreadable(stored: &StoredRecords, key: &RecordKey, position: Position, error
 
 impl Record {
     /// Reads the trailer of a record, and also the payload if the chunk is small.
-    fn open(stored: &StoredRecords, key: RecordKey, location: Location) -> Result<Record, StoreError> {
+    fn open(
+        stored: &StoredRecords,
+        key: RecordKey,
+        location: Location,
+    ) -> Result<Record, StoreError> {
         let damage_error = |why: &str| {
             // A record that was deleted during the read only looks damaged.
             if stored.is_deleted(&key) {
@@ -191,11 +215,14 @@ impl Record {
         };
 
         let segment = stored.segments.get(location.position.segment);
-        let segment = segment.map_err(|error| unreadable(stored, &key, location.position, &error))?;
+        let segment =
+            segment.map_err(|error| unreadable(stored, &key, location.position, &error))?;
 
         let (offset, mut bytes) = Record::first_read(&location);
         match segment.file.read_at(offset, &mut bytes) {
-            Ok(length) if length == bytes.len() => Record::decode(key, segment, location, bytes).map_err(damage_error),
+            Ok(length) if length == bytes.len() => {
+                Record::decode(key, segment, location, bytes).map_err(damage_error)
+            }
             Ok(_) => Err(damage_error("its segment is too short")),
             Err(error) => Err(unreadable(stored, &key, location.position, &error)),
         }
@@ -205,7 +232,8 @@ impl Record {
     ///
     /// That read covers the trailer, and also the payload if the chunk is small.
     fn first_read(Location { layout, position, .. }: &Location) -> (u64, Vec<u8>) {
-        let payload_bytes = if layout.payload_length <= SMALL_BYTES_MAX { layout.payload_length } else { 0 };
+        let payload_bytes =
+            if layout.payload_length <= SMALL_BYTES_MAX { layout.payload_length } else { 0 };
         let offset = position.offset + layout.trailer_offset() - u64::from(payload_bytes);
         (offset, vec![0; payload_bytes as usize + layout.trailer_bytes()])
     }
@@ -244,18 +272,28 @@ impl Record {
             StoreError::Damaged
         };
 
-        let offset = self.location.position.offset + u64::from(self.location.layout.payload_offset) + u64::from(from);
+        let offset = self.location.position.offset
+            + u64::from(self.location.layout.payload_offset)
+            + u64::from(from);
         let file = &self.segment.file;
-        let bypass_cache = buffer.len() >= DIRECT_BYTES_MIN && !stored.recent_reads.is_repeated(self.key, from);
-        let result = if bypass_cache { file.read_once(offset, buffer) } else { file.read_at(offset, buffer) };
+        let bypass_cache =
+            buffer.len() >= DIRECT_BYTES_MIN && !stored.recent_reads.is_repeated(self.key, from);
+        let result = if bypass_cache {
+            file.read_once(offset, buffer)
+        } else {
+            file.read_at(offset, buffer)
+        };
         match result {
             Ok(length) if length == buffer.len() => {}
             Ok(_) => return Err(damage_error("its segment is too short")),
-            Err(error) => return Err(unreadable(stored, &self.key, self.location.position, &error)),
+            Err(error) => {
+                return Err(unreadable(stored, &self.key, self.location.position, &error));
+            }
         }
 
         let crcs = &self.sums.crcs[(from / BLOCK_BYTES) as usize..];
-        let is_intact = buffer.chunks(BLOCK_BYTES as usize).zip(crcs).all(|(block, crc)| crc32c(block) == *crc);
+        let is_intact =
+            buffer.chunks(BLOCK_BYTES as usize).zip(crcs).all(|(block, crc)| crc32c(block) == *crc);
         if is_intact { Ok(()) } else { Err(damage_error("its payload fails its checksum")) }
     }
 }

@@ -1,8 +1,8 @@
 //! The format of a record: one chunk in a segment file. Every change needs a new version number.
 //!
-//! Numbers are little endian. A record starts at a multiple of [`PAGE_BYTES`], and padding makes its length a multiple
-//! too. The record has a header of [`HEADER_BYTES`], the payload at `payload_offset`, and the trailer directly after
-//! the payload:
+//! Numbers are little endian. A record starts at a multiple of [`PAGE_BYTES`], and padding makes
+//! its length a multiple too. The record has a header of [`HEADER_BYTES`], the payload at
+//! `payload_offset`, and the trailer directly after the payload:
 //!
 //! | header | bytes | | trailer | bytes |
 //! |---|---|---|---|---|
@@ -24,15 +24,16 @@
 //! | zero | 112..124 | | | |
 //! | CRC32C of 0..124 | 124..128 | | | |
 //!
-//! The epoch is the number of the placement under which the chunk was written. The store mark is a secret random number
-//! of the store.
+//! The epoch is the number of the placement under which the chunk was written. The store mark is a
+//! secret random number of the store.
 //!
-//! Recovery searches segments for headers, and must not mistake a user's payload for a record, even if the user
-//! imitates one. Therefore a record contains its own position and the store mark. The sequence number matches a trailer
-//! to its header. A record is complete if header and trailer are valid and agree. The CRCs of the blocks verify the
-//! payload.
+//! Recovery searches segments for headers, and must not mistake a user's payload for a record, even
+//! if the user imitates one. Therefore a record contains its own position and the store mark. The
+//! sequence number matches a trailer to its header. A record is complete if header and trailer are
+//! valid and agree. The CRCs of the blocks verify the payload.
 //!
-//! Every version keeps the magic, the version, the store id, the store mark and the CRC of the header in their places.
+//! Every version keeps the magic, the version, the store id, the store mark and the CRC of the
+//! header in their places.
 //!
 //! This module does no IO. Its decoders accept arbitrary bytes.
 
@@ -51,7 +52,8 @@ const HEADER_CRC_OFFSET: usize = 124;
 const KEY_BYTES: usize = 24;
 /// Size of a record's trailer in bytes, without the checksums of the blocks.
 const TRAILER_FIXED_BYTES: usize = 84;
-/// Bytes that each block (up to 64 KiB of payload) adds to a record's trailer: a CRC32C and a SHA-256.
+/// Bytes that each block (up to 64 KiB of payload) adds to a record's trailer: a CRC32C and a
+/// SHA-256.
 const TRAILER_BLOCK_BYTES: usize = 4 + 32;
 /// Maximum size of a record's trailer in bytes.
 pub const TRAILER_BYTES_MAX: usize =
@@ -71,7 +73,8 @@ const TRAILER_MAGIC: [u8; 8] = *b"DFS-END\n";
 pub struct RecordKey {
     /// The chunk that the record contains.
     pub chunk: ChunkId,
-    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
+    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
+    /// epoch.
     pub epoch: Epoch,
 }
 
@@ -225,7 +228,10 @@ impl Header {
                 payload_offset: u32_at(bytes, 76),
                 record_length: u64_at(bytes, 80),
             },
-            position: Position { segment: u32::try_from(u64_at(bytes, 88)).ok()?, offset: u64_at(bytes, 96) },
+            position: Position {
+                segment: u32::try_from(u64_at(bytes, 88)).ok()?,
+                offset: u64_at(bytes, 96),
+            },
             sequence: u64_at(bytes, 104),
         };
 
@@ -267,7 +273,8 @@ pub struct Trailer {
 }
 
 impl Trailer {
-    /// Encodes the trailer of a record. The number of checksums must match the length of the payload.
+    /// Encodes the trailer of a record. The number of checksums must match the length of the
+    /// payload.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(trailer_bytes(self.sums.length));
@@ -300,7 +307,10 @@ impl Trailer {
             if payload_length > CHUNK_BYTES_MAX {
                 return None;
             }
-            Trailer::decode(bytes.get(offset..offset + trailer_bytes(payload_length))?, payload_length)
+            Trailer::decode(
+                bytes.get(offset..offset + trailer_bytes(payload_length))?,
+                payload_length,
+            )
         })
     }
 

@@ -1,6 +1,7 @@
 //! The records of a chunk store: where they are, which are damaged, and which are being written.
 //!
-//! Readers, writers and background tasks share this state. Its own locks are held only for memory access.
+//! Readers, writers and background tasks share this state. Its own locks are held only for memory
+//! access.
 
 use super::allocator::Allocator;
 use super::damaged::DamagedRecords;
@@ -73,7 +74,8 @@ impl StoredRecords {
         settings: &StoreSettings,
         now: Instant,
     ) -> StoredRecords {
-        let Recovered { lock, identity, index, damaged, totals, open_holes, next_segment, .. } = recovered;
+        let Recovered { lock, identity, index, damaged, totals, open_holes, next_segment, .. } =
+            recovered;
         StoredRecords {
             owner: identity.owner,
             health: StoreHealth::new(disk.clone()),
@@ -97,24 +99,35 @@ impl StoredRecords {
     /// Returns the durable chunks of a group, in ascending order.
     ///
     /// Omits chunks that are known to be damaged. Blocks the thread.
-    pub fn held(&self, blob: BlobId, group: GroupIndex, epoch: Epoch) -> Result<Vec<HeldChunk>, StoreError> {
+    pub fn held(
+        &self,
+        blob: BlobId,
+        group: GroupIndex,
+        epoch: Epoch,
+    ) -> Result<Vec<HeldChunk>, StoreError> {
         let mut chunks = Vec::new();
         for slot in 0..CHUNKS_PER_GROUP {
             let Some(first_index) = group.0.checked_mul(CHUNKS_PER_GROUP) else { break };
             let index = ChunkIndex(first_index + slot);
             let key = RecordKey { chunk: ChunkId { blob, index }, epoch };
 
-            let location = self.index.get(&key).map_err(|error| self.health.fail(&error, "read the index"))?;
+            let location =
+                self.index.get(&key).map_err(|error| self.health.fail(&error, "read the index"))?;
             if let Some(location) = location
                 && !self.damaged.contains(&key, &location)
             {
-                chunks.push(HeldChunk { index, length: location.layout.payload_length, checksum: location.checksum });
+                chunks.push(HeldChunk {
+                    index,
+                    length: location.layout.payload_length,
+                    checksum: location.checksum,
+                });
             }
         }
         Ok(chunks)
     }
 
-    /// Returns true if the store has no record with this key, because it was deleted. Blocks the thread.
+    /// Returns true if the store has no record with this key, because it was deleted. Blocks the
+    /// thread.
     pub fn is_deleted(&self, key: &RecordKey) -> bool {
         matches!(self.index.get(key), Ok(None))
     }
@@ -123,7 +136,8 @@ impl StoredRecords {
     ///
     /// Does nothing if the record was replaced meanwhile. Blocks the thread.
     pub fn remember_if_damaged(&self, error: StoreError, key: RecordKey, location: &Location) {
-        let is_current = || self.index.get(&key).is_ok_and(|entry| entry.as_ref() == Some(location));
+        let is_current =
+            || self.index.get(&key).is_ok_and(|entry| entry.as_ref() == Some(location));
         if error == StoreError::Damaged && is_current() {
             self.add_damaged(key, location);
         }
@@ -169,13 +183,15 @@ impl StoredRecords {
         let checkpoint = self.settled();
         let last_segment = self.allocator.tail.lock().segment();
 
-        // Sync the last segment, so that a power failure cannot leave it shorter than the checkpoint. It may end with abandoned records, which no flush has synced.
+        // Sync the last segment, so that a power failure cannot leave it shorter than the
+        // checkpoint. It may end with abandoned records, which no flush has synced.
         let sync_result = last_segment.iter().try_for_each(|segment| segment.file.sync_data());
         sync_result
             .and_then(|()| self.segments.sync_names(last_segment.iter()))
             .map_err(|error| self.health.fail(&error, "sync a segment"))?;
 
-        // Saving the new checkpoint makes only the previous one durable, so remove empty segments only up to that one.
+        // Saving the new checkpoint makes only the previous one durable, so remove empty segments
+        // only up to that one.
         let save_result = self.index.checkpoint().and_then(|previous| {
             self.index.save_checkpoint(checkpoint)?;
             self.remove_empty_segments(previous.map_or(0, |previous| previous.segment))
@@ -188,18 +204,22 @@ impl StoredRecords {
 
     /// Removes the empty segments whose number is below `checkpoint`.
     ///
-    /// The checkpoint must be durable, so that recovery does not expect these files after a power failure. Must run on the flush worker.
+    /// The checkpoint must be durable, so that recovery does not expect these files after a power
+    /// failure. Must run on the flush worker.
     fn remove_empty_segments(&self, checkpoint: u32) -> Result<(), KeyValueError> {
         if !self.may_have_empty_segments.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
 
         let mut used_segments: BTreeSet<u32> = self.index.segment_uses()?.into_keys().collect();
-        used_segments.extend(self.open_holes.lock().iter().map(|hole| hole.location.position.segment));
+        used_segments
+            .extend(self.open_holes.lock().iter().map(|hole| hole.location.position.segment));
 
-        // Close the last segment if it is empty and no write is running, so that a later call can remove it.
+        // Close the last segment if it is empty and no write is running, so that a later call can
+        // remove it.
         let mut tail = self.allocator.tail.lock();
-        let is_tail_empty = tail.segment().is_some_and(|last| !used_segments.contains(&last.number));
+        let is_tail_empty =
+            tail.segment().is_some_and(|last| !used_segments.contains(&last.number));
         if is_tail_empty && self.claims.first_region().is_none() {
             tail.end_segment();
         }
@@ -223,7 +243,8 @@ impl StoredRecords {
         Ok(())
     }
 
-    /// Saves the index and unlocks the data directory. Called once, when a closing store has finished all other work.
+    /// Saves the index and unlocks the data directory. Called once, when a closing store has
+    /// finished all other work.
     pub fn finish(&self) {
         if self.save_checkpoint().is_ok() {
             self.allocator.tail.lock().trim();

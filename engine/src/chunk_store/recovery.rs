@@ -1,21 +1,25 @@
 //! Opens a data directory: reads its identity, and updates its index.
 //!
-//! Recovery scans all records after the index's checkpoint and checks the CRCs of their payload, because after a power
-//! failure a valid trailer may follow payload that never reached the disk. Each segment is synced before it is scanned,
-//! so that the index never refers to data that is only in the page cache.
+//! Recovery scans all records after the index's checkpoint and checks the CRCs of their payload,
+//! because after a power failure a valid trailer may follow payload that never reached the disk.
+//! Each segment is synced before it is scanned, so that the index never refers to data that is only
+//! in the page cache.
 //!
-//! If a chunk has two complete records with the same epoch, the later one is valid. The earlier one was never
-//! acknowledged, because the store does not write an acknowledged record again. If a chunk has only incomplete or
-//! damaged records, the store reports the chunk as damaged, because the metadata may count this replica. If it does not, the report is ignored.
+//! If a chunk has two complete records with the same epoch, the later one is valid. The earlier one
+//! was never acknowledged, because the store does not write an acknowledged record again. If a
+//! chunk has only incomplete or damaged records, the store reports the chunk as damaged, because
+//! the metadata may count this replica. If it does not, the report is ignored.
 //!
-//! An unreadable sector affects only the records that overlap it. The store reports these records as damaged if
-//! it knows them from their header, their trailer or the index. It frees nothing there, because the disk may be able to
-//! read them later. If the disk can read nothing, the start fails.
+//! An unreadable sector affects only the records that overlap it. The store reports these records
+//! as damaged if it knows them from their header, their trailer or the index. It frees nothing
+//! there, because the disk may be able to read them later. If the disk can read nothing, the start
+//! fails.
 //!
-//! The index is also compared with the directory. Files that it does not know are scanned, and records whose file is missing
-//! or too short count as damaged ([`ShortSegments`]).
+//! The index is also compared with the directory. Files that it does not know are scanned, and
+//! records whose file is missing or too short count as damaged ([`ShortSegments`]).
 //!
-//! Recovery also frees the disk space that unfinished writes, deletions and replaced records have left.
+//! Recovery also frees the disk space that unfinished writes, deletions and replaced records have
+//! left.
 
 use super::StoreError;
 use super::damaged::DamagedRecords;
@@ -64,7 +68,10 @@ impl From<io::Error> for StoreError {
 
 impl From<KeyValueError> for StoreError {
     fn from(error: KeyValueError) -> StoreError {
-        tracing::error!(error = &error as &dyn std::error::Error, "the chunk index cannot be opened");
+        tracing::error!(
+            error = &error as &dyn std::error::Error,
+            "the chunk index cannot be opened"
+        );
         match error {
             KeyValueError::Damaged(_) => StoreError::IndexDamaged,
             KeyValueError::Io(_) => StoreError::IndexFailed,
@@ -88,8 +95,8 @@ pub fn recover(
     })?;
 
     disk.create_directory(segment::DIRECTORY)?;
-    // An earlier process may have created segments without syncing the directory. They must not vanish after the index
-    // refers to them.
+    // An earlier process may have created segments without syncing the directory. They must not
+    // vanish after the index refers to them.
     disk.sync_directory("")?;
     disk.sync_directory(segment::DIRECTORY)?;
 
@@ -117,14 +124,20 @@ pub fn recover(
         skipped: Vec::new(),
     };
 
-    // Scan everything after the checkpoint, and also earlier segments without indexed records. Those are usually empty, but a file may have been missing while the index was rebuilt.
+    // Scan everything after the checkpoint, and also earlier segments without indexed records.
+    // Those are usually empty, but a file may have been missing while the index was rebuilt.
     let indexed_segments = index.segment_uses()?;
     for &number in &segment_numbers {
         if number < scan_start.segment && indexed_segments.contains_key(&number) {
             continue;
         }
         let offset = if number == scan_start.segment { scan_start.offset } else { 0 };
-        recovery.scan_segment(scope, &**disk, identity.owner, Position { segment: number, offset })?;
+        recovery.scan_segment(
+            scope,
+            &**disk,
+            identity.owner,
+            Position { segment: number, offset },
+        )?;
     }
     recovery.commit()?;
     recovery.report_skipped()?;
@@ -144,11 +157,24 @@ pub fn recover(
     index.save_checkpoint(Position { segment: next_segment, offset: 0 })?;
     identity.restore_files(&**disk);
 
-    Ok(Recovered { lock, identity, index, damaged, totals, open_holes, next_segment, may_have_lost })
+    Ok(Recovered {
+        lock,
+        identity,
+        index,
+        damaged,
+        totals,
+        open_holes,
+        next_segment,
+        may_have_lost,
+    })
 }
 
 /// Reads the store's identity. If the directory has neither identity nor segments, creates one.
-fn load_identity(disk: &dyn Disk, new_owner: Owner, is_empty: bool) -> Result<Identity, StoreError> {
+fn load_identity(
+    disk: &dyn Disk,
+    new_owner: Owner,
+    is_empty: bool,
+) -> Result<Identity, StoreError> {
     match Identity::load(disk) {
         Ok(Some(identity)) => Ok(identity),
         Ok(None) if is_empty => {
@@ -165,7 +191,11 @@ fn load_identity(disk: &dyn Disk, new_owner: Owner, is_empty: bool) -> Result<Id
 }
 
 /// Returns the index's checkpoint if it is valid. Otherwise clears the index for a rebuild.
-fn checkpoint_or_clear(disk: &dyn Disk, index: &ChunkIndex, numbers: &[u32]) -> Result<Option<Position>, StoreError> {
+fn checkpoint_or_clear(
+    disk: &dyn Disk,
+    index: &ChunkIndex,
+    numbers: &[u32],
+) -> Result<Option<Position>, StoreError> {
     if let Some(checkpoint) = index.checkpoint()?
         && checkpoint_fits(disk, checkpoint, numbers)?
     {
@@ -173,7 +203,10 @@ fn checkpoint_or_clear(disk: &dyn Disk, index: &ChunkIndex, numbers: &[u32]) -> 
     }
 
     if !numbers.is_empty() {
-        tracing::warn!(segments = numbers.len(), "the chunk index is missing and is rebuilt from the segments");
+        tracing::warn!(
+            segments = numbers.len(),
+            "the chunk index is missing and is rebuilt from the segments"
+        );
     }
     index.clear()?;
     Ok(None)
@@ -199,7 +232,11 @@ fn segment_error(position: Position, error: &io::Error) -> StoreError {
     let path = segment::path(position.segment);
     let offset = position.offset;
     tracing::error!(path, offset, %error, "the disk returns errors for a segment");
-    if is_unreadable(error) { StoreError::SegmentUnreadable(position) } else { StoreError::OpenFailed(error.kind()) }
+    if is_unreadable(error) {
+        StoreError::SegmentUnreadable(position)
+    } else {
+        StoreError::OpenFailed(error.kind())
+    }
 }
 
 /// A part of a segment that the disk cannot read, and that may contain records.
@@ -220,7 +257,8 @@ impl SkippedRange {
 struct Recovery<'r> {
     index: &'r ChunkIndex,
     segments: &'r Segments,
-    /// Whether the index was valid. It then lacks only records that were written shortly before a crash.
+    /// Whether the index was valid. It then lacks only records that were written shortly before a
+    /// crash.
     has_index: bool,
     /// The positions of deleted records whose space could not be freed.
     deleted: BTreeSet<Position>,
@@ -231,16 +269,24 @@ struct Recovery<'r> {
     replaced: Vec<IndexedRecord>,
     /// Unusable records that are not in the index. Their space can be freed.
     unusable: Vec<IndexedRecord>,
-    /// Records that are incomplete or damaged, and have no complete replacement in the scanned segments.
+    /// Records that are incomplete or damaged, and have no complete replacement in the scanned
+    /// segments.
     damaged: DamagedRecords,
     skipped: Vec<SkippedRange>,
 }
 
 impl Recovery<'_> {
     /// Scans one segment from the position `from`, and handles each record in it.
-    fn scan_segment(&mut self, scope: &Scope, disk: &dyn Disk, owner: Owner, from: Position) -> Result<(), StoreError> {
+    fn scan_segment(
+        &mut self,
+        scope: &Scope,
+        disk: &dyn Disk,
+        owner: Owner,
+        from: Position,
+    ) -> Result<(), StoreError> {
         let path = segment::path(from.segment);
-        let segment = self.segments.get(from.segment).map_err(|error| segment_error(from, &error))?;
+        let segment =
+            self.segments.get(from.segment).map_err(|error| segment_error(from, &error))?;
         let file = &segment.file;
         file.sync_data().map_err(|error| segment_error(from, &error))?;
 
@@ -254,7 +300,9 @@ impl Recovery<'_> {
 
             let step = scan.step().map_err(|error| segment_error(scan.position(), &error))?;
             match step {
-                ScanItem::Record(_, location) if self.deleted.contains(&location.position) => holes += 1,
+                ScanItem::Record(_, location) if self.deleted.contains(&location.position) => {
+                    holes += 1
+                }
                 ScanItem::Record(key, location) => {
                     records += 1;
                     self.add_record(key, location)?;
@@ -287,19 +335,30 @@ impl Recovery<'_> {
     }
 
     /// Handles the ranges between records that a finished scan has collected.
-    fn handle_gaps(&mut self, disk: &dyn Disk, segment: &Segment, scan: &mut Scan<'_>) -> Result<(), StoreError> {
+    fn handle_gaps(
+        &mut self,
+        disk: &dyn Disk,
+        segment: &Segment,
+        scan: &mut Scan<'_>,
+    ) -> Result<(), StoreError> {
         let path = segment::path(segment.number);
 
         // Keep unreadable ranges, because the disk may be able to read them later.
         for range in scan.skipped() {
             check_disk(disk, Position { segment: segment.number, offset: range.start })?;
             let bytes = range.end - range.start;
-            tracing::error!(path, offset = range.start, bytes, "the disk cannot read a part of a segment");
+            tracing::error!(
+                path,
+                offset = range.start,
+                bytes,
+                "the disk cannot read a part of a segment"
+            );
             self.skipped.push(SkippedRange { segment: segment.number, range: range.clone() });
             self.index.keep(segment.number, bytes)?;
         }
 
-        // A stray trailer belongs to a record that lost its header. User data can imitate a trailer, but that is harmless: only chunks that the store lacks are reported.
+        // A stray trailer belongs to a record that lost its header. User data can imitate a
+        // trailer, but that is harmless: only chunks that the store lacks are reported.
         for Trailer { key, sequence, sums, .. } in scan.stray_trailers()? {
             self.index.keep(segment.number, u64::from(sums.length))?;
             if self.look_up(&key)?.is_none() {
@@ -326,7 +385,8 @@ impl Recovery<'_> {
     ) -> Result<(), StoreError> {
         let Header { key, position, layout, sequence, .. } = *header;
 
-        // The index may already contain this record, because records are indexed before the next checkpoint.
+        // The index may already contain this record, because records are indexed before the next
+        // checkpoint.
         let entry = self.look_up(&key)?;
         let is_indexed = entry.is_some_and(|location| location.sequence == sequence);
         if entry.is_none() || is_indexed {
@@ -336,7 +396,8 @@ impl Recovery<'_> {
         match defect {
             // Discard a record without a trailer, unless the index shows that it was once complete.
             Defect::Unfinished if !is_indexed => self.discard(header),
-            // This is most likely an unacknowledged write that a power failure tore. Read it again before discarding it, because bad memory or a bad cable can also corrupt a read.
+            // This is most likely an unacknowledged write that a power failure tore. Read it again
+            // before discarding it, because bad memory or a bad cable can also corrupt a read.
             Defect::Damaged if self.has_index && !is_indexed => {
                 file.drop_cached(position.offset, layout.record_length);
                 let mut rescan = Scan::new(file, owner, position)?;
@@ -351,10 +412,13 @@ impl Recovery<'_> {
             }
             // Retry once, because the disk may have been offline for a moment.
             Defect::Unreadable => match Scan::new(file, owner, position)?.step()? {
-                ScanItem::Record(key, location) if location.position == position => self.add_record(key, location)?,
+                ScanItem::Record(key, location) if location.position == position => {
+                    self.add_record(key, location)?
+                }
                 _ => self.keep(header, is_indexed)?,
             },
-            // The record may have been acknowledged and damaged later. Keep it for an investigation.
+            // The record may have been acknowledged and damaged later. Keep it for an
+            // investigation.
             Defect::Damaged | Defect::Unfinished => self.keep(header, is_indexed)?,
         }
         Ok(())
@@ -405,7 +469,8 @@ impl Recovery<'_> {
             Some(other) => {
                 self.totals.subtract(&other.layout);
                 let is_indexed = !self.batch.contains_key(&key);
-                let obsolete_records = if is_indexed { &mut self.replaced } else { &mut self.unusable };
+                let obsolete_records =
+                    if is_indexed { &mut self.replaced } else { &mut self.unusable };
                 obsolete_records.push(IndexedRecord { key, location: other });
             }
             None => {}

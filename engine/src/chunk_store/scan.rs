@@ -1,12 +1,14 @@
 //! Scans a segment file record by record.
 //!
-//! A valid header contains the record's length, so the scan can continue after the record even if the rest of the
-//! record is damaged. Where there is no valid header, the scan searches every page for the next one. Pages that the disk
-//! cannot read are skipped. Damage therefore never hides the records that follow.
+//! A valid header contains the record's length, so the scan can continue after the record even if
+//! the rest of the record is damaged. Where there is no valid header, the scan searches every page
+//! for the next one. Pages that the disk cannot read are skipped. Damage therefore never hides the
+//! records that follow.
 
 use super::index::Location;
 use super::record::{
-    HEADER_BYTES, Header, Owner, PAGE_BYTES, Position, RecordKey, State, TRAILER_BYTES_MAX, Trailer, ZERO_PAGE,
+    HEADER_BYTES, Header, Owner, PAGE_BYTES, Position, RecordKey, State, TRAILER_BYTES_MAX,
+    Trailer, ZERO_PAGE,
 };
 use crate::disk::{DiskFile, try_read, unreadable};
 use dfs_core::checksum::{Digest, crc32c};
@@ -66,7 +68,8 @@ pub enum ExaminedItem {
 pub enum Condition {
     /// The record is complete, and its payload matches its CRCs. Contains the chunk's checksum.
     Whole(Digest),
-    /// The record is complete, but its payload does not match its CRCs. Contains the chunk's checksum from the trailer.
+    /// The record is complete, but its payload does not match its CRCs. Contains the chunk's
+    /// checksum from the trailer.
     Damaged(Digest),
     /// The record has no valid trailer: its write never finished, or the trailer is damaged.
     Unsealed,
@@ -115,7 +118,8 @@ impl<'s> Scan<'s> {
         })
     }
 
-    /// Returns the next record, even if it is damaged, or [`ScanItem::End`] after the last record. Blocks the thread.
+    /// Returns the next record, even if it is damaged, or [`ScanItem::End`] after the last record.
+    /// Blocks the thread.
     ///
     /// # Errors
     /// More than a few sectors of the file cannot be read. [`Scan::position`] returns where.
@@ -125,17 +129,22 @@ impl<'s> Scan<'s> {
                 let Header { position, layout, sequence, .. } = header;
                 ScanItem::Record(header.key, Location { position, layout, sequence, checksum })
             }
-            ExaminedItem::Region(header, Condition::Damaged(_)) => ScanItem::Broken(header, Defect::Damaged),
+            ExaminedItem::Region(header, Condition::Damaged(_)) => {
+                ScanItem::Broken(header, Defect::Damaged)
+            }
             ExaminedItem::Region(header, Condition::Unsealed) => {
                 ScanItem::Broken(header, self.defect_of_trailer(&header)?)
             }
-            ExaminedItem::Region(header, Condition::Unreadable) => ScanItem::Broken(header, Defect::Unreadable),
+            ExaminedItem::Region(header, Condition::Unreadable) => {
+                ScanItem::Broken(header, Defect::Unreadable)
+            }
             ExaminedItem::Region(header, Condition::Dead) => ScanItem::Dead(header),
             ExaminedItem::End { used } => ScanItem::End { used },
         })
     }
 
-    /// Returns the next record with a valid header, or [`ExaminedItem::End`] after the last record. Blocks the thread.
+    /// Returns the next record with a valid header, or [`ExaminedItem::End`] after the last record.
+    /// Blocks the thread.
     ///
     /// # Errors
     /// More than a few sectors of the file cannot be read. [`Scan::position`] returns where.
@@ -148,7 +157,8 @@ impl<'s> Scan<'s> {
             },
         };
 
-        let condition = if header.state == State::Live { self.check(&header)? } else { Condition::Dead };
+        let condition =
+            if header.state == State::Live { self.check(&header)? } else { Condition::Dead };
         self.at.offset += header.layout.record_length;
         self.used = self.at.offset.min(self.length);
         Ok(ExaminedItem::Region(header, condition))
@@ -166,14 +176,16 @@ impl<'s> Scan<'s> {
 
     /// Returns the trailers outside of records, whose headers are damaged or unreadable.
     ///
-    /// A user's payload can imitate a trailer, because trailers do not contain the secret number of the store.
+    /// A user's payload can imitate a trailer, because trailers do not contain the secret number of
+    /// the store.
     pub fn stray_trailers(&mut self) -> io::Result<Vec<Trailer>> {
         let mut trailers = Vec::new();
         for range in std::mem::take(&mut self.strays) {
             let mut offset = range.start;
             while offset < range.end {
                 let window = WINDOW_BYTES.min((range.end - offset) as usize);
-                let bytes_read = try_read(self.file, offset, &mut self.buffer[..window])?.unwrap_or(0);
+                let bytes_read =
+                    try_read(self.file, offset, &mut self.buffer[..window])?.unwrap_or(0);
                 trailers.extend(Trailer::find_all(&self.buffer[..bytes_read]));
 
                 // Overlap the windows, so that a trailer on a boundary is not missed.
@@ -190,7 +202,8 @@ impl<'s> Scan<'s> {
         self.at
     }
 
-    /// Returns the header at the current position if there is a valid one. Skips the page if the disk cannot read it.
+    /// Returns the header at the current position if there is a valid one. Skips the page if the
+    /// disk cannot read it.
     fn read_header(&mut self) -> io::Result<Option<Header>> {
         match try_read(self.file, self.at.offset, &mut self.buffer[..HEADER_BYTES])? {
             Some(bytes_read) => decode_header(&self.buffer[..bytes_read], &self.owner, self.at),
@@ -201,7 +214,8 @@ impl<'s> Scan<'s> {
     /// Skips an unreadable page. Fails if too many consecutive pages are unreadable.
     fn skip_page(&mut self) -> io::Result<()> {
         let start = self.at.offset;
-        let is_at_limit = |range: &Range<u64>| range.end == start && range.end - range.start >= SKIPPED_BYTES_MAX;
+        let is_at_limit =
+            |range: &Range<u64>| range.end == start && range.end - range.start >= SKIPPED_BYTES_MAX;
         if self.skipped.last().is_some_and(is_at_limit) {
             return Err(unreadable());
         }
@@ -221,7 +235,8 @@ impl<'s> Scan<'s> {
             if self.at.offset < self.single_pages_until {
                 window = PAGE_BYTES as usize;
                 let page_start = self.at;
-                // Try the header alone first. It can be readable even if the rest of the page is not.
+                // Try the header alone first. It can be readable even if the rest of the page is
+                // not.
                 if let Some(header) = self.read_header()? {
                     return Ok(Some(header));
                 }
@@ -231,7 +246,8 @@ impl<'s> Scan<'s> {
                 }
             }
 
-            let Some(bytes_read) = try_read(self.file, self.at.offset, &mut self.buffer[..window])? else {
+            let Some(bytes_read) = try_read(self.file, self.at.offset, &mut self.buffer[..window])?
+            else {
                 if window == WINDOW_BYTES {
                     // Retry this window page by page, to find the unreadable pages.
                     self.single_pages_until = self.at.offset + WINDOW_BYTES as u64;
@@ -275,7 +291,8 @@ impl<'s> Scan<'s> {
         })
     }
 
-    /// Reads the trailer and the payload of a record, and returns whether the record is complete and undamaged.
+    /// Reads the trailer and the payload of a record, and returns whether the record is complete
+    /// and undamaged.
     fn check(&mut self, header: &Header) -> io::Result<Condition> {
         let layout = &header.layout;
         let mut bytes = vec![0; layout.trailer_bytes()];
@@ -292,12 +309,16 @@ impl<'s> Scan<'s> {
         let mut offset = header.position.offset + u64::from(layout.payload_offset);
         while remaining_bytes > 0 {
             let window = &mut self.buffer[..remaining_bytes.min(WINDOW_BYTES)];
-            let Some(bytes_read) = try_read(self.file, offset, window)? else { return Ok(Condition::Unreadable) };
+            let Some(bytes_read) = try_read(self.file, offset, window)? else {
+                return Ok(Condition::Unreadable);
+            };
             if bytes_read < window.len() {
                 return Ok(Condition::Damaged(trailer.checksum));
             }
 
-            let is_intact = window.chunks(BLOCK_BYTES as usize).all(|block| Some(&crc32c(block)) == crcs.next());
+            let is_intact = window
+                .chunks(BLOCK_BYTES as usize)
+                .all(|block| Some(&crc32c(block)) == crcs.next());
             if !is_intact {
                 return Ok(Condition::Damaged(trailer.checksum));
             }

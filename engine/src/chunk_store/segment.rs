@@ -24,14 +24,16 @@ pub struct Segment {
     pub number: u32,
     /// The open file of the segment.
     pub file: Arc<dyn DiskFile>,
-    /// True if the directory entry of the segment file is durable. Until then, a power failure can remove the file.
+    /// True if the directory entry of the segment file is durable. Until then, a power failure can
+    /// remove the file.
     pub name_is_durable: AtomicBool,
 }
 
 impl Segment {
     /// Marks the record with this header as invalid.
     ///
-    /// Overwrites the record's whole first page, because a partial write fails if the disk cannot read the page.
+    /// Overwrites the record's whole first page, because a partial write fails if the disk cannot
+    /// read the page.
     pub fn invalidate(&self, header: &Header) -> io::Result<()> {
         let dead_header = Header { state: State::Dead, ..*header }.encode();
         let page = [IoSlice::new(&dead_header), IoSlice::new(&ZERO_PAGE[HEADER_BYTES..])];
@@ -70,7 +72,8 @@ impl Segments {
 
     /// Returns the numbers of all segment files in ascending order.
     pub fn numbers(disk: &dyn Disk) -> io::Result<Vec<u32>> {
-        let mut numbers: Vec<u32> = disk.list(DIRECTORY)?.iter().filter_map(|name| number(name)).collect();
+        let mut numbers: Vec<u32> =
+            disk.list(DIRECTORY)?.iter().filter_map(|name| number(name)).collect();
         numbers.sort_unstable();
         Ok(numbers)
     }
@@ -90,7 +93,8 @@ impl Segments {
         self.open.lock().touch(number)
     }
 
-    /// Creates a segment file. Its directory entry is not durable until [`Segments::sync_names`] is called.
+    /// Creates a segment file. Its directory entry is not durable until [`Segments::sync_names`] is
+    /// called.
     pub fn create(&self, number: u32) -> io::Result<Arc<Segment>> {
         let file = self.disk.open(&path(number), true)?;
         Ok(self.keep(Segment { number, file, name_is_durable: AtomicBool::new(false) }))
@@ -106,7 +110,8 @@ impl Segments {
         Ok(())
     }
 
-    /// Frees the disk space of a range of a segment file. Returns false if the file system cannot free parts of a file.
+    /// Frees the disk space of a range of a segment file. Returns false if the file system cannot
+    /// free parts of a file.
     pub fn deallocate(&self, segment: &Segment, range: Range<u64>) -> io::Result<bool> {
         let is_free = segment.file.deallocate(range.start, range.end - range.start)?;
         self.keeps_holes.fetch_or(!is_free, Ordering::Relaxed);
@@ -137,7 +142,10 @@ impl Segments {
     }
 
     /// Makes the directory entries of these segment files durable.
-    pub fn sync_names<'s>(&self, segments: impl Iterator<Item = &'s Arc<Segment>>) -> io::Result<()> {
+    pub fn sync_names<'s>(
+        &self,
+        segments: impl Iterator<Item = &'s Arc<Segment>>,
+    ) -> io::Result<()> {
         let new_segments: Vec<_> =
             segments.filter(|segment| !segment.name_is_durable.load(Ordering::Acquire)).collect();
         if !new_segments.is_empty() {
@@ -159,7 +167,8 @@ impl Segments {
         }
 
         if cache.segments.len() >= OPEN_MAX
-            && let Some((&oldest, _)) = cache.segments.iter().min_by_key(|(_, entry)| entry.last_use)
+            && let Some((&oldest, _)) =
+                cache.segments.iter().min_by_key(|(_, entry)| entry.last_use)
         {
             cache.segments.remove(&oldest);
         }

@@ -1,7 +1,8 @@
-//! The free space for chunks: the free space of the file system, minus a reserve for the index and for deletions.
+//! The free space for chunks: the free space of the file system, minus a reserve for the index and
+//! for deletions.
 //!
-//! The file system is queried at most once a second. Between queries, the size of each new record is subtracted. Space
-//! that a segment has allocated but does not use yet counts as free.
+//! The file system is queried at most once a second. Between queries, the size of each new record
+//! is subtracted. Space that a segment has allocated but does not use yet counts as free.
 
 use crate::disk::{Disk, DiskSpace};
 use dfs_transport::lock::Mutex;
@@ -43,7 +44,8 @@ struct Reading {
 impl Space {
     /// Creates a tracker that reports no free space until [`Space::refresh`] is called.
     ///
-    /// `reserve_bytes` is the space that chunks leave free. `None` means 1 GiB or 5 % of the file system, whichever is larger.
+    /// `reserve_bytes` is the space that chunks leave free. `None` means 1 GiB or 5 % of the file
+    /// system, whichever is larger.
     #[must_use]
     pub fn new(reserve_bytes: Option<u64>) -> Space {
         Space { reserve_bytes, spare_shortfall: AtomicU64::new(0), reading: Mutex::default() }
@@ -62,7 +64,8 @@ impl Space {
 
     /// Queries the file system for its free space, at most once a second.
     ///
-    /// `unused_bytes` is the last segment's preallocated space, which counts as free. The caller must hold the tail's lock. Blocks the thread.
+    /// `unused_bytes` is the last segment's preallocated space, which counts as free. The caller
+    /// must hold the tail's lock. Blocks the thread.
     pub fn refresh(&self, now: Instant, disk: &dyn Disk, unused_bytes: u64) {
         if self.is_fresh(now) {
             return;
@@ -71,15 +74,19 @@ impl Space {
         match disk.space() {
             Ok(space) => {
                 let free = space.available_bytes.saturating_add(unused_bytes);
-                *self.reading.lock() = Reading { at: Some(now), capacity: space.capacity_bytes, free };
+                *self.reading.lock() =
+                    Reading { at: Some(now), capacity: space.capacity_bytes, free };
             }
-            Err(error) => tracing::warn!(%error, "cannot determine the free space of the file system"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot determine the free space of the file system")
+            }
         }
     }
 
     /// Reserves `bytes` for a record. Returns false if there is not enough free space.
     ///
-    /// A record that compaction moves (`is_move`) may use a part of the reserve, because removing its old segment gives the space back.
+    /// A record that compaction moves (`is_move`) may use a part of the reserve, because removing
+    /// its old segment gives the space back.
     #[must_use]
     pub fn take(&self, bytes: u64, is_move: bool) -> bool {
         let mut reading = self.reading.lock();
@@ -112,7 +119,8 @@ impl Space {
 
     /// Returns how many bytes new chunks must leave free on a file system of this `capacity`.
     fn reserve(&self, capacity: u64) -> u64 {
-        let reserve = self.reserve_bytes.unwrap_or_else(|| RESERVE_BYTES_MIN.max(capacity / RESERVE_PART));
+        let reserve =
+            self.reserve_bytes.unwrap_or_else(|| RESERVE_BYTES_MIN.max(capacity / RESERVE_PART));
         reserve.saturating_add(self.spare_shortfall.load(Ordering::Relaxed))
     }
 }

@@ -1,8 +1,8 @@
 //! The end of the last segment, where new records are written.
 //!
-//! [`Tail`] reserves regions for writers, extends the segment file in steps, and creates the next segment when one is
-//! full. After a start, the first record always creates a new segment, so that data after the last record is never
-//! overwritten.
+//! [`Tail`] reserves regions for writers, extends the segment file in steps, and creates the next
+//! segment when one is full. After a start, the first record always creates a new segment, so that
+//! data after the last record is never overwritten.
 
 use super::record::Position;
 use super::segment::{Segment, Segments};
@@ -12,7 +12,8 @@ use std::sync::Arc;
 /// Maximum number of bytes by which a segment file is extended at once.
 const GROWTH_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// The end of the last segment file, where a chunk store writes new records. The methods block the thread.
+/// The end of the last segment file, where a chunk store writes new records. The methods block the
+/// thread.
 pub struct Tail {
     next_segment: u32,
     current: Option<ActiveSegment>,
@@ -60,19 +61,23 @@ impl Tail {
     /// Returns true if `length` bytes are preallocated, so [`Tail::reserve`] needs no disk access.
     #[must_use]
     pub fn has_space(&self, segment_bytes: u64, length: u64) -> bool {
-        self.current.as_ref().is_some_and(|current| current.end + length <= current.allocated.min(segment_bytes))
+        self.current
+            .as_ref()
+            .is_some_and(|current| current.end + length <= current.allocated.min(segment_bytes))
     }
 
     /// Reserves the next `length` bytes for a record.
     ///
-    /// Begins a new segment if the last one would exceed `segment_bytes`. A record that is larger than that gets its own segment.
+    /// Begins a new segment if the last one would exceed `segment_bytes`. A record that is larger
+    /// than that gets its own segment.
     pub fn reserve(
         &mut self,
         segments: &Segments,
         segment_bytes: u64,
         length: u64,
     ) -> io::Result<(Arc<Segment>, Position)> {
-        let is_full = |current: &ActiveSegment| current.end > 0 && current.end + length > segment_bytes;
+        let is_full =
+            |current: &ActiveSegment| current.end > 0 && current.end + length > segment_bytes;
         if self.current.as_ref().is_some_and(is_full) {
             self.end_segment();
         }
@@ -98,7 +103,8 @@ impl Tail {
         self.current = None;
     }
 
-    /// Truncates the unused part of the last segment file. If that fails, only disk space is wasted.
+    /// Truncates the unused part of the last segment file. If that fails, only disk space is
+    /// wasted.
     pub fn trim(&mut self) {
         if let Some(current) = &mut self.current
             && current.segment.file.set_length(current.end).is_ok()
@@ -113,13 +119,15 @@ impl ActiveSegment {
     fn grow(&mut self, needed_bytes: u64, segment_bytes: u64) -> io::Result<()> {
         while self.allocated < needed_bytes {
             let step_min = (needed_bytes - self.allocated).min(GROWTH_BYTES_MAX);
-            let step = segment_bytes.saturating_sub(self.allocated).clamp(step_min, GROWTH_BYTES_MAX);
+            let step =
+                segment_bytes.saturating_sub(self.allocated).clamp(step_min, GROWTH_BYTES_MAX);
             let file = &self.segment.file;
 
             if file.allocate(self.allocated, step).is_ok() {
                 self.allocated += step;
             } else {
-                // The disk may lack the space for a whole step, but still have enough for this record.
+                // The disk may lack the space for a whole step, but still have enough for this
+                // record.
                 file.allocate(self.allocated, step_min)?;
                 self.allocated += step_min;
             }

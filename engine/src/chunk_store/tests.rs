@@ -84,7 +84,10 @@ async fn a_new_chunk_gets_its_region_without_another_thread() {
     // Try many times, because some writes need a thread to query the free space.
     for number in (0..200).step_by(2) {
         put(&store, chunk(number), Epoch(1), &[1; 100]).await.unwrap();
-        assert!(matches!(store.begin_write(chunk(number), Epoch(1), 100).await, Ok(BeginWrite::Held { .. })));
+        assert!(matches!(
+            store.begin_write(chunk(number), Epoch(1), 100).await,
+            Ok(BeginWrite::Held { .. })
+        ));
         if let Some(outcome) = store.begin_write(chunk(number + 1), Epoch(1), 100).now_or_never() {
             return assert!(matches!(outcome, Ok(BeginWrite::Write(_))));
         }
@@ -99,11 +102,19 @@ async fn a_new_small_chunk_is_read_without_another_thread_unless_it_is_damaged()
     let directory = tempfile::tempdir().unwrap();
     let store = conformance::open(place_in(directory.path(), &Machine::new(), &world)).await;
     put(&store, chunk(0), Epoch(1), &[1; 4000]).await.unwrap();
-    let file = DirectoryDisk::open(directory.path()).unwrap().open(&segment::path(0), false).unwrap();
+    let file =
+        DirectoryDisk::open(directory.path()).unwrap().open(&segment::path(0), false).unwrap();
 
     // Some file systems cannot read without waiting.
     let plain_file = std::fs::File::open(directory.path().join(segment::path(0))).unwrap();
-    if rustix::io::preadv2(plain_file, &mut [IoSliceMut::new(&mut [0; 4096])], 0, ReadWriteFlags::NOWAIT).is_ok() {
+    if rustix::io::preadv2(
+        plain_file,
+        &mut [IoSliceMut::new(&mut [0; 4096])],
+        0,
+        ReadWriteFlags::NOWAIT,
+    )
+    .is_ok()
+    {
         assert_eq!(get(&store, chunk(0), Epoch(1)).now_or_never(), Some(Ok(vec![1; 4000])));
     }
 
@@ -154,9 +165,11 @@ async fn a_start_reads_little_of_what_was_saved() {
         put(&store, chunk(number), Epoch(1), &content(number, 1 << 20)).await.unwrap();
     }
 
-    // Pause only after the writes. A paused clock runs ahead of the worker threads, so their writes would seem to hang.
+    // Pause only after the writes. A paused clock runs ahead of the worker threads, so their writes
+    // would seem to hang.
     tokio::time::pause();
-    // A checkpoint is written within ten seconds. While the store is idle, the paused clock advances by itself.
+    // A checkpoint is written within ten seconds. While the store is idle, the paused clock
+    // advances by itself.
     for _ in 0..1000 {
         if store.stored.unsaved_bytes.load(std::sync::atomic::Ordering::Acquire) == 0 {
             break;
@@ -164,7 +177,11 @@ async fn a_start_reads_little_of_what_was_saved() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         world.scope.blocking(|| ()).await.unwrap();
     }
-    assert_eq!(store.stored.unsaved_bytes.load(std::sync::atomic::Ordering::Acquire), 0, "a checkpoint was written");
+    assert_eq!(
+        store.stored.unsaved_bytes.load(std::sync::atomic::Ordering::Acquire),
+        0,
+        "a checkpoint was written"
+    );
 
     // Save another checkpoint, because the first one may not include the last chunk.
     let stored = store.stored.clone();

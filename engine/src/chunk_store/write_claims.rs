@@ -51,8 +51,10 @@ impl WriteClaims {
     #[must_use]
     pub fn block(&self, blob: BlobId) -> Option<BlockedBlob> {
         let mut entries = self.0.lock();
-        let first_key = RecordKey { chunk: ChunkId { blob, index: ChunkIndex(0) }, epoch: Epoch(0) };
-        let has_writer = entries.keys.range(first_key..).next().is_some_and(|key| key.chunk.blob == blob);
+        let first_key =
+            RecordKey { chunk: ChunkId { blob, index: ChunkIndex(0) }, epoch: Epoch(0) };
+        let has_writer =
+            entries.keys.range(first_key..).next().is_some_and(|key| key.chunk.blob == blob);
         let is_blocked = !has_writer && entries.blocked.insert(blob);
         drop(entries);
 
@@ -78,7 +80,8 @@ impl Drop for BlockedBlob {
     }
 }
 
-/// One writer's claim to a record key and, later, to a region of a segment. Dropping the claim releases both.
+/// One writer's claim to a record key and, later, to a region of a segment. Dropping the claim
+/// releases both.
 pub struct WriteClaim {
     claims: WriteClaims,
     key: RecordKey,

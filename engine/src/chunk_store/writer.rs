@@ -1,10 +1,11 @@
 //! Writes one chunk into its own region of a segment.
 //!
-//! The writer copies payload into a buffer, one piece of the record at a time. The write worker, a thread that runs jobs in
-//! order, writes one piece while the next one arrives. The last piece has the record's trailer, and is written by the flush.
+//! The writer copies payload into a buffer, one piece of the record at a time. The write worker, a
+//! thread that runs jobs in order, writes one piece while the next one arrives. The last piece has
+//! the record's trailer, and is written by the flush.
 //!
-//! A writer that is dropped before it is sealed frees the space of its region. After a crash, the region has a header without a
-//! trailer, and recovery skips it.
+//! A writer that is dropped before it is sealed frees the space of its region. After a crash, the
+//! region has a header without a trailer, and recovery skips it.
 
 use super::flush::{Region, Sealed, WriteWorkers};
 use super::index::Location;
@@ -24,7 +25,8 @@ use tokio::time::Instant;
 
 const _: () = assert!(dfs_core::limit::DISK_PIECE_BYTES.is_multiple_of(PAIR_BYTES));
 
-/// Writes one chunk to the chunk store. Dropping the writer before [`ChunkWriter::seal`] abandons the write.
+/// Writes one chunk to the chunk store. Dropping the writer before [`ChunkWriter::seal`] abandons
+/// the write.
 #[must_use = "dropping a writer abandons the write"]
 pub struct ChunkWriter {
     workers: Arc<WriteWorkers>,
@@ -46,7 +48,8 @@ pub struct ChunkWriter {
 impl ChunkWriter {
     /// Returns a writer for a chunk, or the chunk's checksum if it is already stored.
     ///
-    /// If the stored record is damaged, the writer replaces it, and accepts only the same content. Blocks the thread.
+    /// If the stored record is damaged, the writer replaces it, and accepts only the same content.
+    /// Blocks the thread.
     pub(super) fn begin(
         workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
@@ -58,20 +61,27 @@ impl ChunkWriter {
         let _unfinished = workers.starting_writes.enter();
 
         // The claim was made before this lookup, so the index has the record of any earlier writer.
-        let old_location = stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
+        let old_location =
+            stored.index.get(&key).map_err(|error| stored.health.fail(&error, "read the index"))?;
         if let Some(location) = old_location {
-            let is_repair = stored.damaged.contains(&key, &location) && location.layout.payload_length == length;
+            let is_repair = stored.damaged.contains(&key, &location)
+                && location.layout.payload_length == length;
             if !is_repair {
-                return Ok(BeginWrite::Held { checksum: location.checksum, length: location.layout.payload_length });
+                return Ok(BeginWrite::Held {
+                    checksum: location.checksum,
+                    length: location.layout.payload_length,
+                });
             }
         }
 
-        ChunkWriter::reserve(workers, claim, length, old_location, false, now).map(BeginWrite::Write)
+        ChunkWriter::reserve(workers, claim, length, old_location, false, now)
+            .map(BeginWrite::Write)
     }
 
     /// Reserves a region of a segment, and returns a writer for it.
     ///
-    /// If `replaces` is set, the new record replaces that record, and must have the same content. `is_move` is true if compaction is moving the record. Blocks the thread.
+    /// If `replaces` is set, the new record replaces that record, and must have the same content.
+    /// `is_move` is true if compaction is moving the record. Blocks the thread.
     pub(super) fn reserve(
         workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
@@ -88,7 +98,8 @@ impl ChunkWriter {
 
     /// The fast path of [`ChunkWriter::begin`], which never blocks.
     ///
-    /// It works only if the chunk is known to be new and its region needs no disk access. Otherwise it gives the claim back.
+    /// It works only if the chunk is known to be new and its region needs no disk access. Otherwise
+    /// it gives the claim back.
     pub(super) fn try_begin(
         workers: &Arc<WriteWorkers>,
         claim: WriteClaim,
@@ -100,14 +111,17 @@ impl ChunkWriter {
         let is_ready = is_known_new && stored.allocator.space.is_fresh(now);
 
         let Some(tail) = stored.allocator.tail.try_lock() else { return Err(claim) };
-        if !is_ready || !tail.has_space(stored.allocator.segment_bytes, Layout::of(length).record_length) {
+        if !is_ready
+            || !tail.has_space(stored.allocator.segment_bytes, Layout::of(length).record_length)
+        {
             return Err(claim);
         }
 
         Ok(ChunkWriter::reserve_in(workers, tail, claim, length, None, false))
     }
 
-    /// Like [`ChunkWriter::reserve`], with the locked tail. Blocks the thread if the tail has to grow.
+    /// Like [`ChunkWriter::reserve`], with the locked tail. Blocks the thread if the tail has to
+    /// grow.
     fn reserve_in(
         workers: &Arc<WriteWorkers>,
         mut tail: MutexGuard<'_, Tail>,
@@ -131,7 +145,8 @@ impl ChunkWriter {
         drop(tail);
 
         let sequence = workers.next_sequence.fetch_add(1, Ordering::Relaxed);
-        let header = Header { state: State::Live, owner: stored.owner, key, layout, position, sequence };
+        let header =
+            Header { state: State::Live, owner: stored.owner, key, layout, position, sequence };
         Ok(ChunkWriter {
             region: Region::new(workers.clone(), segment, &header),
             workers: workers.clone(),
@@ -145,11 +160,12 @@ impl ChunkWriter {
         })
     }
 
-    /// Adds the next bytes of the chunk. Waits if earlier bytes are still being written to the disk.
+    /// Adds the next bytes of the chunk. Waits if earlier bytes are still being written to the
+    /// disk.
     ///
     /// # Errors
-    /// [`StoreError::WrongLength`] if the chunk gets more bytes than were announced, or an error of the disk. The
-    /// writer is unusable afterwards.
+    /// [`StoreError::WrongLength`] if the chunk gets more bytes than were announced, or an error of
+    /// the disk. The writer is unusable afterwards.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), StoreError> {
         self.write_and_inspect(&bytes, |_| {}).await
     }
@@ -184,7 +200,8 @@ impl ChunkWriter {
                 inspect(&piece.buffer[pair_start..piece.filled]);
             }
 
-            if let Some(full_piece) = self.piece.take_if(|piece| piece.filled == piece.buffer.len()) {
+            if let Some(full_piece) = self.piece.take_if(|piece| piece.filled == piece.buffer.len())
+            {
                 self.post(full_piece).await?;
             }
             bytes = rest;
@@ -198,8 +215,12 @@ impl ChunkWriter {
         // Mark the writer as failed while it waits, because cancelling this call loses the piece.
         self.failure = Some(StoreError::Stopping);
         self.wait_for_write().await?;
-        let permit =
-            self.workers.stored.health.unless_hanging(self.workers.write_permits.clone().acquire_owned()).await?;
+        let permit = self
+            .workers
+            .stored
+            .health
+            .unless_hanging(self.workers.write_permits.clone().acquire_owned())
+            .await?;
         let permit = permit.map_err(|_| StoreError::Stopping)?;
         self.failure = None;
 
@@ -221,14 +242,16 @@ impl ChunkWriter {
 
     /// Completes the chunk, and returns when it is durable and readable.
     ///
-    /// The caller must have verified that `sums` match the payload, because all later reads rely on these checksums.
+    /// The caller must have verified that `sums` match the payload, because all later reads rely on
+    /// these checksums.
     ///
     /// If the returned future is dropped, the chunk may still become durable.
     ///
     /// # Errors
-    /// [`StoreError::WrongLength`] if the chunk got fewer bytes than were announced, [`StoreError::BadSums`] if the
-    /// number of checksums does not match that length, [`StoreError::OtherBytes`] if the chunk replaces a damaged
-    /// record that had other content, [`StoreError::Failed`] if the disk has failed.
+    /// [`StoreError::WrongLength`] if the chunk got fewer bytes than were announced,
+    /// [`StoreError::BadSums`] if the number of checksums does not match that length,
+    /// [`StoreError::OtherBytes`] if the chunk replaces a damaged record that had other content,
+    /// [`StoreError::Failed`] if the disk has failed.
     pub async fn seal(mut self, sums: &ChunkSums) -> Result<(), StoreError> {
         self.check()?;
 
@@ -245,7 +268,12 @@ impl ChunkWriter {
             return Err(StoreError::OtherBytes);
         }
 
-        let trailer = Trailer { key: self.header.key, sequence: self.header.sequence, sums: sums.clone(), checksum };
+        let trailer = Trailer {
+            key: self.header.key,
+            sequence: self.header.sequence,
+            sums: sums.clone(),
+            checksum,
+        };
         self.wait_for_write().await?;
         last.add(&trailer.encode());
         last.pad_to(last.buffer.len());

@@ -1,6 +1,9 @@
-//! Buffers for reading and writing files. Large ones are aligned for direct IO, and come from a pool.
+//! Buffers for reading and writing files. Large ones are aligned for direct IO, and come from a
+//! pool.
 //!
-//! Allocating fresh memory would cost as much as the IO itself. The pool uses huge pages if the system has any. With small pages, direct IO is split into many small requests, which on some disks is slower than buffered IO.
+//! Allocating fresh memory would cost as much as the IO itself. The pool uses huge pages if the
+//! system has any. With small pages, direct IO is split into many small requests, which on some
+//! disks is slower than buffered IO.
 
 use dfs_core::limit::DISK_PIECE_BYTES;
 use dfs_transport::lock::Mutex;
@@ -10,7 +13,8 @@ use std::sync::LazyLock;
 
 /// Writes of at least this many bytes can use direct IO.
 pub const DIRECT_BYTES_MIN: usize = 128 * 1024;
-/// Direct IO needs offsets, lengths and memory addresses that are multiples of this. No common disk needs more.
+/// Direct IO needs offsets, lengths and memory addresses that are multiples of this. No common disk
+/// needs more.
 pub const DIRECT_ALIGNMENT: usize = 4096;
 /// Size of a pooled buffer: a piece of a chunk, plus its record's header and trailer.
 const POOLED_BYTES: usize = DISK_PIECE_BYTES + 64 * 1024;
@@ -38,7 +42,8 @@ enum Memory {
 }
 
 impl DiskBuffer {
-    /// Returns a buffer of `length` bytes. It may contain other data, so the caller must overwrite all of it.
+    /// Returns a buffer of `length` bytes. It may contain other data, so the caller must overwrite
+    /// all of it.
     #[must_use]
     pub fn new(length: usize) -> DiskBuffer {
         if length < DIRECT_BYTES_MIN {
@@ -51,7 +56,8 @@ impl DiskBuffer {
             return DiskBuffer { memory: Memory::Pooled(bytes), used: 0..length };
         }
 
-        // No pooled buffer is available. Over-allocate, so that the buffer can start at an aligned address.
+        // No pooled buffer is available. Over-allocate, so that the buffer can start at an aligned
+        // address.
         let allocation = vec![0; length + DIRECT_ALIGNMENT];
         let start = allocation.as_ptr().align_offset(DIRECT_ALIGNMENT);
         DiskBuffer { memory: Memory::Own(allocation), used: start..start + length }
@@ -98,7 +104,8 @@ mod tests {
 
     #[test]
     fn large_buffers_are_aligned_also_when_the_pool_is_empty() {
-        let lengths = (0..POOLED_MAX + 2).map(|number| DIRECT_BYTES_MIN + number).chain([POOLED_BYTES + 1]);
+        let lengths =
+            (0..POOLED_MAX + 2).map(|number| DIRECT_BYTES_MIN + number).chain([POOLED_BYTES + 1]);
         let buffers: Vec<_> = lengths.map(|length| (length, DiskBuffer::new(length))).collect();
         for (length, buffer) in buffers {
             assert_eq!((buffer.len(), buffer.as_ptr().addr() % DIRECT_ALIGNMENT), (length, 0));

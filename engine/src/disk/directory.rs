@@ -1,10 +1,12 @@
 //! The production [`Disk`]: a directory of the operating system.
 //!
-//! Only the owner of the directory can access its files. Paths that would leave the directory are refused. The lock is
-//! an advisory lock on the file `LOCK`. The kernel releases the lock when the process exits.
+//! Only the owner of the directory can access its files. Paths that would leave the directory are
+//! refused. The lock is an advisory lock on the file `LOCK`. The kernel releases the lock when the
+//! process exits.
 //!
-//! Large writes of whole pages from a [`DiskBuffer`](super::buffer::DiskBuffer) bypass the page cache (direct IO) where the
-//! file system supports it, which takes much less CPU time. Large reads of bytes that are needed only once also use direct IO.
+//! Large writes of whole pages from a [`DiskBuffer`](super::buffer::DiskBuffer) bypass the page
+//! cache (direct IO) where the file system supports it, which takes much less CPU time. Large reads
+//! of bytes that are needed only once also use direct IO.
 
 use super::buffer::{DIRECT_ALIGNMENT, DIRECT_BYTES_MIN};
 use super::{Disk, DiskFile, DiskLock, DiskSpace, is_unreadable, read_full};
@@ -43,14 +45,22 @@ impl DirectoryDisk {
     /// The errors of the operating system.
     pub fn open(path: &Path) -> io::Result<DirectoryDisk> {
         make_directory(path)?;
-        Ok(DirectoryDisk { root: path.to_owned(), root_handle: File::open(path)?, file_system: file_system(path) })
+        Ok(DirectoryDisk {
+            root: path.to_owned(),
+            root_handle: File::open(path)?,
+            file_system: file_system(path),
+        })
     }
 
     /// Returns the full path of a file. Fails if `path` could leave the data directory.
     fn path(&self, path: &str) -> io::Result<PathBuf> {
-        let stays_inside = path.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains('\0'));
+        let stays_inside =
+            path.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains('\0'));
         if !stays_inside {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "a path must stay inside the data directory"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "a path must stay inside the data directory",
+            ));
         }
         Ok(self.root.join(path))
     }
@@ -93,8 +103,11 @@ pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
 impl Disk for DirectoryDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
         let full_path = self.path(path)?;
-        let file =
-            if create { self.create(path)? } else { OpenOptions::new().read(true).write(true).open(full_path)? };
+        let file = if create {
+            self.create(path)?
+        } else {
+            OpenOptions::new().read(true).write(true).open(full_path)?
+        };
         Ok(Arc::new(DirectoryFile::new(file)))
     }
 
@@ -125,11 +138,16 @@ impl Disk for DirectoryDisk {
     fn space(&self) -> io::Result<DiskSpace> {
         let space = rustix::fs::statvfs(&self.root)?;
 
-        // File systems without a table of inodes report a total of zero, and never count as out of inodes.
+        // File systems without a table of inodes report a total of zero, and never count as out of
+        // inodes.
         let lacks_inodes = space.f_files > 0 && space.f_favail < FREE_INODES_MIN;
         Ok(DiskSpace {
             capacity_bytes: space.f_blocks.saturating_mul(space.f_frsize),
-            available_bytes: if lacks_inodes { 0 } else { space.f_bavail.saturating_mul(space.f_frsize) },
+            available_bytes: if lacks_inodes {
+                0
+            } else {
+                space.f_bavail.saturating_mul(space.f_frsize)
+            },
         })
     }
 
@@ -169,10 +187,15 @@ impl DirectoryFile {
         }
 
         let open = || {
-            let flags = OFlags::DIRECT | if self.updates_access_time { OFlags::empty() } else { OFlags::NOATIME };
+            let flags = OFlags::DIRECT
+                | if self.updates_access_time { OFlags::empty() } else { OFlags::NOATIME };
             let path = format!("/proc/self/fd/{}", self.file.as_raw_fd());
-            let direct =
-                OpenOptions::new().read(true).write(true).custom_flags(flags.bits().cast_signed()).open(path).ok()?;
+            let direct = OpenOptions::new()
+                .read(true)
+                .write(true)
+                .custom_flags(flags.bits().cast_signed())
+                .open(path)
+                .ok()?;
 
             // Turn off read-ahead, which could cache ranges that are being written with direct IO.
             rustix::fs::fadvise(&self.file, 0, None, Advice::Random).ok()?;
@@ -191,7 +214,8 @@ impl DiskFile for DirectoryFile {
         match self.direct(offset, buffer).map(|direct| direct.read_at(buffer, offset)) {
             Some(Ok(count)) if count == buffer.len() => Ok(count),
             Some(Err(error)) if is_unreadable(&error) => Err(error),
-            // Fall back to a buffered read: direct IO is not possible, the file ends here, or this disk needs another alignment.
+            // Fall back to a buffered read: direct IO is not possible, the file ends here, or this
+            // disk needs another alignment.
             _ => self.read_at(offset, buffer),
         }
     }
@@ -200,7 +224,8 @@ impl DiskFile for DirectoryFile {
         let length = buffer.len();
         let buffers = &mut [IoSliceMut::new(buffer)];
         !self.updates_access_time
-            && rustix::io::preadv2(&self.file, buffers, offset, ReadWriteFlags::NOWAIT) == Ok(length)
+            && rustix::io::preadv2(&self.file, buffers, offset, ReadWriteFlags::NOWAIT)
+                == Ok(length)
     }
 
     fn write_at(&self, mut offset: u64, pieces: &[IoSlice<'_>]) -> io::Result<()> {
@@ -221,7 +246,8 @@ impl DiskFile for DirectoryFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        // Never retried: after an error, the kernel may have dropped the pages that it could not write.
+        // Never retried: after an error, the kernel may have dropped the pages that it could not
+        // write.
         Ok(rustix::fs::fdatasync(&self.file)?)
     }
 
@@ -234,7 +260,8 @@ impl DiskFile for DirectoryFile {
             }
         }
 
-        // This file system cannot reserve space, so later writes may still fail because the disk is full.
+        // This file system cannot reserve space, so later writes may still fail because the disk is
+        // full.
         let end = offset.saturating_add(length);
         if self.length()? < end { self.set_length(end) } else { Ok(()) }
     }
@@ -341,12 +368,17 @@ mod tests {
             let mut bytes = vec![0; length];
             assert_eq!(file.read_at(offset as u64, &mut bytes).unwrap(), length);
             let mut uncached_bytes = super::super::buffer::DiskBuffer::new(length);
-            assert!(file.read_once(offset as u64, &mut uncached_bytes).unwrap() == length && *uncached_bytes == bytes);
+            assert!(
+                file.read_once(offset as u64, &mut uncached_bytes).unwrap() == length
+                    && *uncached_bytes == bytes
+            );
             bytes
         };
 
         // The last range is already in the page cache when it is written with direct IO.
-        for (offset, length) in [(0, content.len()), (page, content.len() - page), (page, DIRECT_BYTES_MIN)] {
+        for (offset, length) in
+            [(0, content.len()), (page, content.len() - page), (page, DIRECT_BYTES_MIN)]
+        {
             file.write_at(offset as u64, &[IoSlice::new(&content[..length])]).unwrap();
             assert!(read(offset, length) == content[..length]);
         }
@@ -380,7 +412,8 @@ mod tests {
         file.write_at(0, &[IoSlice::new(&[7; 3 << 20])]).unwrap();
         file.sync_data().unwrap();
 
-        let allocated = || std::fs::metadata(directory.path().join("data/file")).unwrap().blocks() * 512;
+        let allocated =
+            || std::fs::metadata(directory.path().join("data/file")).unwrap().blocks() * 512;
         let before = allocated();
         file.deallocate(1 << 20, 1 << 20).unwrap();
         let mut bytes = vec![1; 3 << 20];
@@ -430,7 +463,9 @@ mod tests {
         disk.open("file", true).unwrap();
         disk.create_directory("inner").unwrap();
 
-        let mode = |path: &str| std::fs::metadata(disk.root.join(path)).unwrap().permissions().mode() & 0o777;
+        let mode = |path: &str| {
+            std::fs::metadata(disk.root.join(path)).unwrap().permissions().mode() & 0o777
+        };
         assert_eq!((mode("file"), mode("inner")), (0o600, 0o700));
     }
 

@@ -98,7 +98,9 @@ impl DiskFile for MeteredFile {
 
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
         let is_read = self.file.read_cached(offset, buffer);
-        self.meter.read_bytes.fetch_add(if is_read { buffer.len() as u64 } else { 0 }, Ordering::Relaxed);
+        self.meter
+            .read_bytes
+            .fetch_add(if is_read { buffer.len() as u64 } else { 0 }, Ordering::Relaxed);
         is_read
     }
 
@@ -151,9 +153,11 @@ mod tests {
         assert_eq!(file.read_at(1, &mut [0; 64]).unwrap(), 4, "up to the end of the file");
 
         let meter = &disk.meter;
-        let bytes = (meter.written_bytes.load(Ordering::Relaxed), meter.read_bytes.load(Ordering::Relaxed));
+        let bytes =
+            (meter.written_bytes.load(Ordering::Relaxed), meter.read_bytes.load(Ordering::Relaxed));
         assert_eq!(bytes, (5, 4));
-        let counts = [&meter.writes, &meter.reads, &meter.syncs].map(|histogram| histogram.distribution().count());
+        let counts = [&meter.writes, &meter.reads, &meter.syncs]
+            .map(|histogram| histogram.distribution().count());
         assert_eq!(counts, [1, 1, 2]);
     }
 }

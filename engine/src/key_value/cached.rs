@@ -1,10 +1,12 @@
 //! A key-value store that keeps often used values in memory.
 //!
-//! Most requests read the same few records: those of the cluster, of storage nodes and of directories. In a log-structured
-//! merge tree, each such lookup searches every level, so it gets slower as the store grows.
+//! Most requests read the same few records: those of the cluster, of storage nodes and of
+//! directories. In a log-structured merge tree, each such lookup searches every level, so it gets
+//! slower as the store grows.
 //!
-//! Commits are numbered. The cache has the newest value of a key, and the number of a commit since which it has not changed. A
-//! snapshot uses the value only if it includes that commit. Scans do not use the cache.
+//! Commits are numbered. The cache has the newest value of a key, and the number of a commit since
+//! which it has not changed. A snapshot uses the value only if it includes that commit. Scans do
+//! not use the cache.
 
 use super::{Batch, Change, Durability, KeyValue, KeyValueError, KeyValueView, Pages, Pair, Pairs};
 use dfs_transport::lock::RwLock;
@@ -43,7 +45,10 @@ struct ValueCache {
 impl ValueCache {
     /// Returns the cached value of `key`, unless it has changed after `commit`.
     fn get(&self, key: &[u8], commit: u64) -> Option<Option<Vec<u8>>> {
-        self.values.get(key).filter(|cached| cached.since <= commit).map(|cached| cached.value.clone())
+        self.values
+            .get(key)
+            .filter(|cached| cached.since <= commit)
+            .map(|cached| cached.value.clone())
     }
 }
 
@@ -67,8 +72,12 @@ impl CachedStore {
     /// Puts an empty cache in front of `store`.
     #[must_use]
     pub fn new(store: Arc<dyn KeyValue>) -> CachedStore {
-        let values = Cache::with_weighter((CACHE_BYTES / ENTRY_BYTES) as usize, CACHE_BYTES, ByBytes);
-        CachedStore { store, cache: Arc::new(RwLock::new(ValueCache { values, begun: 0, ended: 0 })) }
+        let values =
+            Cache::with_weighter((CACHE_BYTES / ENTRY_BYTES) as usize, CACHE_BYTES, ByBytes);
+        CachedStore {
+            store,
+            cache: Arc::new(RwLock::new(ValueCache { values, begun: 0, ended: 0 })),
+        }
     }
 }
 
@@ -100,7 +109,12 @@ impl KeyValueView for CachedStore {
         get(&self.cache, &*self.store, commit, key)
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError> {
         self.store.scan(start, end, limit)
     }
 
@@ -121,7 +135,10 @@ impl KeyValue for CachedStore {
                 Change::Delete(key) => (key, None),
             };
             if cache.values.contains_key(key) {
-                cache.values.insert(key.clone(), CachedValue { value: value.cloned(), since: commit_number });
+                cache.values.insert(
+                    key.clone(),
+                    CachedValue { value: value.cloned(), since: commit_number },
+                );
             }
         }
         drop(cache);
@@ -155,7 +172,12 @@ impl KeyValueView for CachedSnapshot {
         self.cache.read().get(key, self.commit)
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError> {
         self.view.scan(start, end, limit)
     }
 
@@ -236,7 +258,10 @@ mod tests {
                 let snapshot = store.snapshot();
                 let one = number(&*snapshot, 1);
                 let two = number(&*snapshot, 2);
-                assert!(one == two && one.unwrap_or(0) >= before, "{one:?} and {two:?} after {before}");
+                assert!(
+                    one == two && one.unwrap_or(0) >= before,
+                    "{one:?} and {two:?} after {before}"
+                );
             }
         });
     }

@@ -1,6 +1,7 @@
 //! A test for all implementations of key-value stores: production, memory and simulation.
 //!
-//! Deliberately absent: power failures. Only the simulator can test them, with its own model of a disk.
+//! Deliberately absent: power failures. Only the simulator can test them, with its own model of a
+//! disk.
 
 use super::{Batch, Durability, KeyValue, KeyValueStores, KeyValueView};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -69,11 +70,26 @@ fn gets(store: &dyn KeyValue) {
 }
 
 fn ranges(store: &dyn KeyValue) {
-    put(store, &[(b"b", b"2"), (b"a", b"1"), (b"d", b"4"), (b"c", b"3"), (b"c\0", b"3.5"), (b"\xff", b"9")]);
+    put(
+        store,
+        &[
+            (b"b", b"2"),
+            (b"a", b"1"),
+            (b"d", b"4"),
+            (b"c", b"3"),
+            (b"c\0", b"3.5"),
+            (b"\xff", b"9"),
+        ],
+    );
     delete(store, b"d");
 
     let keys = |start, end, limit| -> Vec<Vec<u8>> {
-        store.scan(start, end, limit).expect("a store is readable").into_iter().map(|(key, _)| key).collect()
+        store
+            .scan(start, end, limit)
+            .expect("a store is readable")
+            .into_iter()
+            .map(|(key, _)| key)
+            .collect()
     };
     let all: Vec<&[u8]> = vec![b"a", b"b", b"c", b"c\0", b"\xff"];
 
@@ -93,7 +109,8 @@ fn the_last_pair(store: &dyn KeyValue) {
     assert_eq!(store.last(Unbounded, Unbounded).expect("a store is readable"), None);
 
     put(store, &[(b"a", b"1"), (b"b", b"2"), (b"c", b"3")]);
-    let last = |start, end| store.last(start, end).expect("a store is readable").map(|(key, _)| key);
+    let last =
+        |start, end| store.last(start, end).expect("a store is readable").map(|(key, _)| key);
     assert_eq!(last(Unbounded, Unbounded).as_deref(), Some(&b"c"[..]));
     assert_eq!(last(Unbounded, Excluded(b"c")).as_deref(), Some(&b"b"[..]));
     assert_eq!(last(Included(b"bb"), Excluded(b"c")), None);
@@ -117,7 +134,11 @@ fn atomic_batches(store: &dyn KeyValue) {
     store.commit(batch, Durability::Synced).expect("a store takes a batch");
 
     assert_eq!(get(store, b"old"), None);
-    assert_eq!(get(store, b"a").as_deref(), Some(&b"second"[..]), "the last change of a key counts");
+    assert_eq!(
+        get(store, b"a").as_deref(),
+        Some(&b"second"[..]),
+        "the last change of a key counts"
+    );
     assert_eq!(get(store, b"b"), None);
     assert_eq!(get(store, b"c").as_deref(), Some(&b"there after all"[..]));
 
@@ -142,7 +163,10 @@ fn snapshots(store: &dyn KeyValue) {
     assert_eq!(get(&*after, b"a").as_deref(), Some(&b"changed"[..]));
     assert_eq!(get(&*after, b"b"), None);
 
-    assert_eq!(before.into_pages().map(|page| page.expect("a snapshot is readable")).collect::<Vec<_>>(), [pairs]);
+    assert_eq!(
+        before.into_pages().map(|page| page.expect("a snapshot is readable")).collect::<Vec<_>>(),
+        [pairs]
+    );
 }
 
 fn reopening(stores: &dyn KeyValueStores) {

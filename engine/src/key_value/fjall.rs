@@ -1,21 +1,28 @@
-//! Key-value stores in fjall, an embedded log-structured merge tree. They implement [`KeyValueStores`] in production.
+//! Key-value stores in fjall, an embedded log-structured merge tree. They implement
+//! [`KeyValueStores`] in production.
 //!
-//! Each store is a database with one keyspace, because the fsync of a database blocks all of its writers.
+//! Each store is a database with one keyspace, because the fsync of a database blocks all of its
+//! writers.
 //!
-//! Filters and indexes are partitioned into small blocks, except in the newest files, where they always stay in memory. Without partitioning, each cache miss would make fjall read a whole file's filter, which can be a megabyte.
+//! Filters and indexes are partitioned into small blocks, except in the newest files, where they
+//! always stay in memory. Without partitioning, each cache miss would make fjall read a whole
+//! file's filter, which can be a megabyte.
 //!
-//! fjall silently skips some kinds of damage, so opening a store also checks for missing and truncated journals.
+//! fjall silently skips some kinds of damage, so opening a store also checks for missing and
+//! truncated journals.
 //!
-//! Deliberately absent: compression, key-value separation, and retries of failed writes. After a failed write, every
-//! later call fails too.
+//! Deliberately absent: compression, key-value separation, and retries of failed writes. After a
+//! failed write, every later call fails too.
 
 use super::{
-    Batch, Change, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, PAGE_PAIRS, Pages, Pair, Pairs,
-    is_empty_range,
+    Batch, Change, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, PAGE_PAIRS,
+    Pages, Pair, Pairs, is_empty_range,
 };
 use ::fjall::compaction::Leveled;
 use ::fjall::config::PartitioningPolicy;
-use ::fjall::{AnyTree, Database, Guard, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot};
+use ::fjall::{
+    AnyTree, Database, Guard, Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Snapshot,
+};
 use dfs_core::unit::ByteCount;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -29,7 +36,8 @@ use std::sync::Arc;
 
 /// Default size of the block cache of each store.
 pub const CACHE_DEFAULT: ByteCount = ByteCount(64 * 1024 * 1024);
-/// Size of the write buffer of each store, in bytes. A few full buffers may wait until they are written to the disk.
+/// Size of the write buffer of each store, in bytes. A few full buffers may wait until they are
+/// written to the disk.
 const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
 /// Maximum size of the journals of each store, in bytes. fjall does not accept a lower limit.
 const JOURNAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -47,9 +55,11 @@ const SUFFIX: &str = ".kv";
 const REMOVED_SUFFIX: &str = ".kv-removed";
 /// The directory suffix of a damaged store that is kept for an investigation.
 const SET_ASIDE_SUFFIX: &str = ".kv-damaged";
-/// The suffix of the journals, the files in which fjall records batches before they are in sorted tables.
+/// The suffix of the journals, the files in which fjall records batches before they are in sorted
+/// tables.
 const JOURNAL_SUFFIX: &str = ".jnl";
-/// The file that fjall writes last when it creates a store. A store with this file must also have a journal.
+/// The file that fjall writes last when it creates a store. A store with this file must also have a
+/// journal.
 const CREATED: &str = "version";
 
 /// The key-value stores of one data directory. The store `name` is in the subdirectory `name.kv`.
@@ -60,7 +70,8 @@ pub struct FjallStores {
 }
 
 impl FjallStores {
-    /// Creates a handle to the stores in the directory `path`. The directory is created with the first store.
+    /// Creates a handle to the stores in the directory `path`. The directory is created with the
+    /// first store.
     #[must_use]
     pub fn new(path: &Path) -> FjallStores {
         FjallStores { root: path.to_owned(), cache: CACHE_DEFAULT }
@@ -76,7 +87,8 @@ impl FjallStores {
         fs::File::open(&self.root)?.sync_all()
     }
 
-    /// Finishes interrupted removals of stores, and returns the names of all other entries of the directory.
+    /// Finishes interrupted removals of stores, and returns the names of all other entries of the
+    /// directory.
     fn sweep(&self) -> io::Result<Vec<String>> {
         let entries = match fs::read_dir(&self.root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -108,7 +120,8 @@ impl KeyValueStores for FjallStores {
 
         // fjall panics on some damaged files.
         let result = catch_unwind(AssertUnwindSafe(|| FjallStore::open(&path, self.cache)));
-        let store = result.map_err(|_| KeyValueError::Damaged("the library fjall panicked".into()))??;
+        let store =
+            result.map_err(|_| KeyValueError::Damaged("the library fjall panicked".into()))??;
 
         for journal in journals {
             journal.check()?;
@@ -119,8 +132,8 @@ impl KeyValueStores for FjallStores {
     }
 
     fn remove(&self, name: &str) -> Result<(), KeyValueError> {
-        // Renaming first makes the removal atomic: after a crash, the store is either complete, or the next call of
-        // `sweep` removes it.
+        // Renaming first makes the removal atomic: after a crash, the store is either complete, or
+        // the next call of `sweep` removes it.
         let removed_path = self.root.join(format!("{name}{REMOVED_SUFFIX}"));
         match fs::rename(self.root.join(format!("{name}{SUFFIX}")), removed_path) {
             Ok(()) => self.sync_root()?,
@@ -147,8 +160,12 @@ impl KeyValueStores for FjallStores {
     }
 
     fn names(&self) -> Result<Vec<String>, KeyValueError> {
-        let mut names: Vec<String> =
-            self.sweep()?.iter().filter_map(|name| name.strip_suffix(SUFFIX)).map(str::to_owned).collect();
+        let mut names: Vec<String> = self
+            .sweep()?
+            .iter()
+            .filter_map(|name| name.strip_suffix(SUFFIX))
+            .map(str::to_owned)
+            .collect();
         names.sort();
         Ok(names)
     }
@@ -161,19 +178,22 @@ struct FjallStore {
 
 /// A journal that fjall no longer writes. It is used to detect lost batches.
 ///
-/// When fjall opens a store, it cuts each journal after the last complete batch. This is correct for the current
-/// journal, whose last write may be unfinished. But if a batch is missing at the end of an earlier journal, fjall still
-/// applies the newer ones, and the store ends up in a state that never existed.
+/// When fjall opens a store, it cuts each journal after the last complete batch. This is correct
+/// for the current journal, whose last write may be unfinished. But if a batch is missing at the
+/// end of an earlier journal, fjall still applies the newer ones, and the store ends up in a state
+/// that never existed.
 struct FullJournal {
     file: fs::File,
-    /// The offset after the last byte that is not zero. fjall allocates journals in advance, filled with zeros.
+    /// The offset after the last byte that is not zero. fjall allocates journals in advance, filled
+    /// with zeros.
     end: u64,
 }
 
 impl FullJournal {
     /// Returns all journals of a closed store, except the current one.
     ///
-    /// Fails if an existing store has no journal: fjall would open it, but treat new changes as older than existing ones.
+    /// Fails if an existing store has no journal: fjall would open it, but treat new changes as
+    /// older than existing ones.
     fn find(store: &Path) -> Result<Vec<FullJournal>, KeyValueError> {
         let entries = match fs::read_dir(store) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -183,8 +203,10 @@ impl FullJournal {
         let mut journals = BTreeMap::new();
         for entry in entries {
             let entry = entry?;
-            let number =
-                entry.file_name().to_str().and_then(|name| name.strip_suffix(JOURNAL_SUFFIX)?.parse::<u64>().ok());
+            let number = entry
+                .file_name()
+                .to_str()
+                .and_then(|name| name.strip_suffix(JOURNAL_SUFFIX)?.parse::<u64>().ok());
             if let Some(number) = number {
                 journals.insert(number, entry.path());
             }
@@ -195,10 +217,14 @@ impl FullJournal {
             return Err(KeyValueError::Damaged("its journal is missing".into()));
         }
 
-        // Convert errors the way fjall's own are converted, so that an unreadable journal counts as damage.
+        // Convert errors the way fjall's own are converted, so that an unreadable journal counts as
+        // damage.
         journals
             .values()
-            .map(|path| FullJournal::open(path).map_err(|error| KeyValueError::from(::fjall::Error::Io(error))))
+            .map(|path| {
+                FullJournal::open(path)
+                    .map_err(|error| KeyValueError::from(::fjall::Error::Io(error)))
+            })
             .collect()
     }
 
@@ -208,10 +234,13 @@ impl FullJournal {
         Ok(FullJournal { file, end })
     }
 
-    /// Fails if fjall has cut off batches of this journal. If fjall has deleted the whole file, that is not an error.
+    /// Fails if fjall has cut off batches of this journal. If fjall has deleted the whole file,
+    /// that is not an error.
     fn check(&self) -> Result<(), KeyValueError> {
         if self.file.metadata()?.len() < self.end {
-            return Err(KeyValueError::Damaged("batches in the middle of the journal are missing".into()));
+            return Err(KeyValueError::Damaged(
+                "batches in the middle of the journal are missing".into(),
+            ));
         }
         Ok(())
     }
@@ -249,7 +278,9 @@ impl FjallStore {
             let partitioning = PartitioningPolicy::new([false, true]);
             KeyspaceCreateOptions::default()
                 .max_memtable_size(MEMTABLE_BYTES)
-                .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
+                .compaction_strategy(Arc::new(
+                    Leveled::default().with_table_target_size(TABLE_BYTES),
+                ))
                 .filter_block_partitioning_policy(partitioning.clone())
                 .index_block_partitioning_policy(partitioning)
         };
@@ -268,7 +299,12 @@ impl KeyValueView for FjallStore {
         Ok(self.keyspace.get(key)?.map(|value| value.to_vec()))
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError> {
         self.view().scan(start, end, limit)
     }
 
@@ -286,7 +322,8 @@ impl KeyValue for FjallStore {
             };
         }
 
-        // All changes in a fjall batch have the same sequence number, so a batch may contain only one change per key.
+        // All changes in a fjall batch have the same sequence number, so a batch may contain only
+        // one change per key.
         let mut last_changes = BTreeMap::new();
         for change in batch.changes {
             match change {
@@ -343,7 +380,12 @@ impl KeyValueView for FjallSnapshot {
         Ok(self.snapshot.get(&self.keyspace, key)?.map(|value| value.to_vec()))
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError> {
         self.pairs(start, end).take(limit).collect()
     }
 
@@ -353,13 +395,17 @@ impl KeyValueView for FjallSnapshot {
 
     /// Iterates over fjall's underlying tree directly, to bound memory use.
     ///
-    /// A fjall snapshot or iterator keeps every later write buffer in memory. The tree's iterator keeps only the buffers and files that exist now.
+    /// A fjall snapshot or iterator keeps every later write buffer in memory. The tree's iterator
+    /// keeps only the buffers and files that exist now.
     fn into_pages(self: Arc<Self>) -> Pages {
-        let AnyTree::Standard(tree) = &self.keyspace.tree else { unreachable!("keys and values are not separated") };
-        let mut pairs = tree.create_range::<&[u8], _>(&(..), self.snapshot.seqno(), None).map(|pair| {
-            let (key, value) = pair.map_err(::fjall::Error::Storage)?;
-            Ok((key.to_vec(), value.to_vec()))
-        });
+        let AnyTree::Standard(tree) = &self.keyspace.tree else {
+            unreachable!("keys and values are not separated")
+        };
+        let mut pairs =
+            tree.create_range::<&[u8], _>(&(..), self.snapshot.seqno(), None).map(|pair| {
+                let (key, value) = pair.map_err(::fjall::Error::Storage)?;
+                Ok((key.to_vec(), value.to_vec()))
+            });
 
         Box::new(std::iter::from_fn(move || {
             let page: Result<Pairs, _> = pairs.by_ref().take(PAGE_PAIRS).collect();
@@ -385,7 +431,9 @@ impl From<::fjall::Error> for KeyValueError {
             }
             ::fjall::Error::Locked => KeyValueError::Io(io::ErrorKind::ResourceBusy.into()),
             // fjall does not report the original error.
-            ::fjall::Error::Poisoned => KeyValueError::Io(io::Error::other("the store has failed before")),
+            ::fjall::Error::Poisoned => {
+                KeyValueError::Io(io::Error::other("the store has failed before"))
+            }
             error => KeyValueError::Damaged(Box::new(error)),
         }
     }
@@ -404,7 +452,10 @@ fn is_damage(error: &io::Error) -> bool {
                     Kind::NotFound | Kind::AlreadyExists | Kind::IsADirectory | Kind::NotADirectory
                 )
         }
-        None => matches!(error.kind(), Kind::UnexpectedEof | Kind::InvalidData | Kind::InvalidInput | Kind::Other),
+        None => matches!(
+            error.kind(),
+            Kind::UnexpectedEof | Kind::InvalidData | Kind::InvalidInput | Kind::Other
+        ),
     }
 }
 
@@ -428,7 +479,8 @@ mod tests {
         let fjall = Arc::new(FjallStore::open(directory.path(), ByteCount(0)).unwrap());
         let store = CachedStore::new(fjall.clone());
         let write = |keys: Range<u16>, value: u8| {
-            let changes = keys.map(|key| Change::Put(key.to_be_bytes().into(), vec![value; 100])).collect();
+            let changes =
+                keys.map(|key| Change::Put(key.to_be_bytes().into(), vec![value; 100])).collect();
             store.commit(Batch { changes }, Durability::Buffered).unwrap();
         };
 
@@ -449,9 +501,14 @@ mod tests {
         fjall.keyspace.major_compact().unwrap();
 
         let version_count = fjall.keyspace.tree.version_free_list_len();
-        assert!(version_count < 20, "fjall keeps {version_count} versions of the tree, each with its write buffers");
+        assert!(
+            version_count < 20,
+            "fjall keeps {version_count} versions of the tree, each with its write buffers"
+        );
         pairs.extend(pages.flat_map(Result::unwrap));
-        assert!(pairs.into_iter().eq((0..3100_u16).map(|key| (key.to_be_bytes().into(), vec![0; 100]))));
+        assert!(
+            pairs.into_iter().eq((0..3100_u16).map(|key| (key.to_be_bytes().into(), vec![0; 100])))
+        );
     }
 
     #[test]
@@ -463,7 +520,10 @@ mod tests {
             stores.set_aside(name).unwrap();
         }
 
-        let names: Vec<_> = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        let names: Vec<_> = fs::read_dir(directory.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name())
+            .collect();
         assert_eq!(names, ["b.kv-damaged"]);
     }
 
@@ -474,7 +534,15 @@ mod tests {
             matches!(error, KeyValueError::Damaged(_))
         };
 
-        for errno in [Errno::NOSPC, Errno::MFILE, Errno::NFILE, Errno::ACCESS, Errno::PERM, Errno::ROFS, Errno::NOMEM] {
+        for errno in [
+            Errno::NOSPC,
+            Errno::MFILE,
+            Errno::NFILE,
+            Errno::ACCESS,
+            Errno::PERM,
+            Errno::ROFS,
+            Errno::NOMEM,
+        ] {
             assert!(!is_damaged(errno.into()), "{errno}");
         }
         for errno in [Errno::IO, Errno::NOENT, Errno::EXIST] {
@@ -494,7 +562,8 @@ mod tests {
         let path = directory.path().join("s.kv");
         let mut store = None;
 
-        // Write until a full journal survives closing the store. fjall deletes them quickly, so this may take several attempts.
+        // Write until a full journal survives closing the store. fjall deletes them quickly, so
+        // this may take several attempts.
         let journal = (0..1000_u32).find_map(|number| {
             let mut batch = Batch::new();
             batch.put(number.to_be_bytes(), vec![7; 1024 * 1024]);
@@ -508,7 +577,10 @@ mod tests {
         journal.check().unwrap();
 
         let names = fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path());
-        let oldest = names.filter(|path| path.extension().is_some_and(|extension| extension == "jnl")).min().unwrap();
+        let oldest = names
+            .filter(|path| path.extension().is_some_and(|extension| extension == "jnl"))
+            .min()
+            .unwrap();
         fs::File::options().write(true).open(oldest).unwrap().set_len(journal.end - 1).unwrap();
         assert!(matches!(stores.open("s"), Err(KeyValueError::Damaged(_))));
     }
@@ -531,7 +603,8 @@ mod tests {
         let stores = FjallStores::new(directory.path());
         drop(stores.open("kept").unwrap());
         drop(stores.open("gone").unwrap());
-        fs::rename(directory.path().join("gone.kv"), directory.path().join("gone.kv-removed")).unwrap();
+        fs::rename(directory.path().join("gone.kv"), directory.path().join("gone.kv-removed"))
+            .unwrap();
 
         assert_eq!(stores.names().unwrap(), ["kept"]);
         assert!(!directory.path().join("gone.kv-removed").exists());

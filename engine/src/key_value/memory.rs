@@ -1,7 +1,8 @@
 //! Key-value stores in memory for tests. They count commits, and fail on request.
 
 use super::{
-    Batch, Change, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pair, Pairs, is_empty_range,
+    Batch, Change, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pair, Pairs,
+    is_empty_range,
 };
 use dfs_transport::lock::{Mutex, RwLock};
 use std::collections::BTreeMap;
@@ -76,7 +77,12 @@ impl KeyValueView for OpenMemoryStore {
         Ok(self.0.map.read().get(key).cloned())
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError> {
         Ok(pairs(&self.0.map.read(), start, end).take(limit).collect())
     }
 
@@ -121,7 +127,12 @@ impl KeyValueView for MemorySnapshot {
         Ok(self.0.get(key).cloned())
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError> {
         Ok(pairs(&self.0, start, end).take(limit).collect())
     }
 
@@ -130,8 +141,13 @@ impl KeyValueView for MemorySnapshot {
     }
 }
 
-fn pairs<'m>(map: &'m Map, start: Bound<&[u8]>, end: Bound<&[u8]>) -> impl DoubleEndedIterator<Item = Pair> + 'm {
-    let range = if is_empty_range(start, end) { None } else { Some(map.range::<[u8], _>((start, end))) };
+fn pairs<'m>(
+    map: &'m Map,
+    start: Bound<&[u8]>,
+    end: Bound<&[u8]>,
+) -> impl DoubleEndedIterator<Item = Pair> + 'm {
+    let range =
+        if is_empty_range(start, end) { None } else { Some(map.range::<[u8], _>((start, end))) };
     range.into_iter().flatten().map(|(key, value)| (key.clone(), value.clone()))
 }
 

@@ -1,6 +1,8 @@
 //! Key-value stores that measure how long commits wait for the disk.
 
-use super::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pair, Pairs};
+use super::{
+    Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pair, Pairs,
+};
 use crate::histogram::Histogram;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -48,7 +50,12 @@ impl KeyValueView for MeteredStore {
         self.store.get(key)
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError> {
         self.store.scan(start, end, limit)
     }
 

@@ -17,14 +17,15 @@ const LOST_SILENCE_MIN: Duration = Duration::from_millis(250);
 
 /// The addresses at which metadata nodes have introduced themselves.
 ///
-/// They override the addresses in the list of members. That list can only be changed by a leader, who has to reach the
-/// members first.
+/// They override the addresses in the list of members. That list can only be changed by a leader,
+/// who has to reach the members first.
 #[derive(Debug, Default)]
 pub(super) struct MemberAddresses(Mutex<KnownAddresses>);
 
 #[derive(Debug, Default)]
 struct KnownAddresses {
-    /// The address that each member has reported for itself. A node whose log was replaced has an entry for each log.
+    /// The address that each member has reported for itself. A node whose log was replaced has an
+    /// entry for each log.
     own: BTreeMap<MemberId, SocketAddr>,
     /// The addresses that other nodes have reported. They may be outdated.
     reported: BTreeMap<NodeId, SocketAddr>,
@@ -47,16 +48,20 @@ impl MemberAddresses {
 
     /// Returns true if `member`'s node has lost that member's log.
     ///
-    /// That is the case if the node introduced itself under another member id after the member's last response to the leader. `silence` is the time since that response.
+    /// That is the case if the node introduced itself under another member id after the member's
+    /// last response to the leader. `silence` is the time since that response.
     ///
-    /// A member that still responds has not lost its log, even if an old disk of the same node runs on another machine.
+    /// A member that still responds has not lost its log, even if an old disk of the same node runs
+    /// on another machine.
     pub(super) fn has_lost_log(&self, member: MemberId, silence: Option<Duration>) -> bool {
         let Some(latest) = self.0.lock().latest.get(&member.node).copied() else { return false };
         if latest.member == member {
             return false;
         }
 
-        silence.is_none_or(|silence| silence > LOST_SILENCE_MIN && silence > latest.received_at.elapsed())
+        silence.is_none_or(|silence| {
+            silence > LOST_SILENCE_MIN && silence > latest.received_at.elapsed()
+        })
     }
 
     /// Returns the possible addresses of a member's node, the most likely one first.
@@ -79,12 +84,15 @@ impl MemberAddresses {
     pub(super) fn learn(&self, introduction: &Introduction) {
         let mut addresses = self.0.lock();
 
-        // Ignore the address of a starting or outdated process. It may run on a copy of the member's log, and must not displace the original.
-        if !matches!(introduction.participation, Participation::Starting | Participation::Outdated) {
+        // Ignore the address of a starting or outdated process. It may run on a copy of the
+        // member's log, and must not displace the original.
+        if !matches!(introduction.participation, Participation::Starting | Participation::Outdated)
+        {
             addresses.own.insert(introduction.member, introduction.address);
         }
 
-        let latest = LatestIntroduction { member: introduction.member, received_at: Instant::now() };
+        let latest =
+            LatestIntroduction { member: introduction.member, received_at: Instant::now() };
         addresses.latest.insert(introduction.member.node, latest);
         addresses.reported.extend(&introduction.others);
     }

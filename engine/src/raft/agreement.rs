@@ -1,9 +1,11 @@
 //! Detects metadata nodes whose states differ although they applied the same log entries.
 //!
-//! Only a bug or a defective machine can cause this. Such a node must not be trusted until [`rebuild`](super::rebuild) has replaced its state.
+//! Only a bug or a defective machine can cause this. Such a node must not be trusted until
+//! [`rebuild`](super::rebuild) has replaced its state.
 //!
-//! Each node computes a [digest](dfs_core::meta::extend_digest) of the changes that all entries have made so far, and remembers its value after every
-//! [`CHECKPOINT_ENTRIES`] entries. The nodes compare these values when they introduce themselves to each other.
+//! Each node computes a [digest](dfs_core::meta::extend_digest) of the changes that all entries
+//! have made so far, and remembers its value after every [`CHECKPOINT_ENTRIES`] entries. The nodes
+//! compare these values when they introduce themselves to each other.
 
 use dfs_core::id::{NodeId, NodeName};
 use dfs_transport::lock::Mutex;
@@ -11,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of log entries between two checkpoints, at which the nodes compare their digests.
 const CHECKPOINT_ENTRIES: u64 = 64;
-/// Number of checkpoints that a node keeps. A node that lags further is compared once it catches up.
+/// Number of checkpoints that a node keeps. A node that lags further is compared once it catches
+/// up.
 const CHECKPOINTS_MAX: usize = 16;
 
 /// Maps a log index to the digest of all changes up to that entry.
@@ -60,10 +63,15 @@ impl KnownDigests {
     pub(super) fn is_undecided(&self, voter_count: usize) -> bool {
         let digests = self.0.lock();
         let outliers = outliers(&digests, voter_count);
-        let trusted_checkpoints: Vec<&Checkpoints> =
-            digests.iter().filter(|(node, _)| !outliers.contains(node)).map(|(_, checkpoints)| checkpoints).collect();
+        let trusted_checkpoints: Vec<&Checkpoints> = digests
+            .iter()
+            .filter(|(node, _)| !outliers.contains(node))
+            .map(|(_, checkpoints)| checkpoints)
+            .collect();
 
-        trusted_checkpoints.iter().any(|first| trusted_checkpoints.iter().any(|second| disagree(first, second)))
+        trusted_checkpoints
+            .iter()
+            .any(|first| trusted_checkpoints.iter().any(|second| disagree(first, second)))
     }
 
     /// Forgets the digests of a node whose state was replaced.
@@ -82,15 +90,21 @@ fn disagree(first: &Checkpoints, second: &Checkpoints) -> bool {
 /// Without a majority it is unknown which nodes are right, so the result is empty.
 fn outliers(digests: &BTreeMap<NodeId, Checkpoints>, voter_count: usize) -> BTreeSet<NodeId> {
     let has_majority = |index: &u64, digest: &u64| {
-        let votes = digests.values().filter(|checkpoints| checkpoints.get(index) == Some(digest)).count();
+        let votes =
+            digests.values().filter(|checkpoints| checkpoints.get(index) == Some(digest)).count();
         votes * 2 > voter_count
     };
     let is_outvoted = |(index, own_digest): (&u64, &u64)| {
-        let mut digests_at_index = digests.values().filter_map(|checkpoints| checkpoints.get(index));
+        let mut digests_at_index =
+            digests.values().filter_map(|checkpoints| checkpoints.get(index));
         digests_at_index.any(|digest| digest != own_digest && has_majority(index, digest))
     };
 
-    digests.iter().filter(|(_, checkpoints)| checkpoints.iter().any(is_outvoted)).map(|(node, _)| *node).collect()
+    digests
+        .iter()
+        .filter(|(_, checkpoints)| checkpoints.iter().any(is_outvoted))
+        .map(|(node, _)| *node)
+        .collect()
 }
 
 #[cfg(test)]
@@ -98,7 +112,10 @@ mod tests {
     use super::*;
 
     fn known(nodes: &[(u64, &[(u64, u64)])]) -> BTreeMap<NodeId, Checkpoints> {
-        nodes.iter().map(|(node, checkpoints)| (NodeId(*node), checkpoints.iter().copied().collect())).collect()
+        nodes
+            .iter()
+            .map(|(node, checkpoints)| (NodeId(*node), checkpoints.iter().copied().collect()))
+            .collect()
     }
 
     /// Returns the outliers among three voters. Each node has an id and `(index, digest)` pairs.
@@ -110,8 +127,15 @@ mod tests {
     fn the_node_that_differs_from_a_majority_is_found() {
         assert_eq!(outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 7)]), (3, &[(64, 7)])]), []);
         assert_eq!(outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 8)]), (3, &[(64, 7)])]), [2]);
-        assert_eq!(outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 8)])]), [], "nobody knows which one is right");
-        assert_eq!(outlier_ids(&[(1, &[(64, 7), (128, 9)]), (2, &[(64, 7), (128, 9)]), (3, &[(64, 8)])]), [3]);
+        assert_eq!(
+            outlier_ids(&[(1, &[(64, 7)]), (2, &[(64, 8)])]),
+            [],
+            "nobody knows which one is right"
+        );
+        assert_eq!(
+            outlier_ids(&[(1, &[(64, 7), (128, 9)]), (2, &[(64, 7), (128, 9)]), (3, &[(64, 8)])]),
+            [3]
+        );
         // A node that is behind is compared later.
         assert_eq!(outlier_ids(&[(1, &[(128, 9)]), (2, &[(64, 7)]), (3, &[(64, 8)])]), []);
     }
@@ -123,6 +147,9 @@ mod tests {
             remember(&mut checkpoints, index, index);
         }
 
-        assert_eq!((checkpoints.len(), checkpoints.first_key_value()), (16, Some((&(64 * 24), &(64 * 24)))));
+        assert_eq!(
+            (checkpoints.len(), checkpoints.first_key_value()),
+            (16, Some((&(64 * 24), &(64 * 24))))
+        );
     }
 }

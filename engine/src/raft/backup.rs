@@ -1,7 +1,7 @@
 //! Backups of the metadata: the last snapshot file, and the log entries since.
 //!
-//! The leader sends a backup in pages, and the requester writes them to a file. The leader remembers
-//! nothing about a backup: each page contains the position of the next one.
+//! The leader sends a backup in pages, and the requester writes them to a file. The leader
+//! remembers nothing about a backup: each page contains the position of the next one.
 //!
 //! | part of the file | content |
 //! |---|---|
@@ -37,7 +37,10 @@ const ENTRIES: u8 = b'L';
 const PAGE_BYTES: usize = SNAPSHOT_CHUNK_BYTES / 2;
 
 /// Returns the backup page at `position`, or starts a new backup if `position` is `None`.
-pub(super) async fn read_page(local: &LocalMember, position: Option<BackupPosition>) -> Result<BackupPage, Refusal> {
+pub(super) async fn read_page(
+    local: &LocalMember,
+    position: Option<BackupPosition>,
+) -> Result<BackupPage, Refusal> {
     let snapshot = local.network.machine.current_snapshot();
     let snapshot_index = snapshot.as_ref().map(|(index, _)| *index);
     let snapshot_bytes = snapshot.as_ref().map_or(0, |(_, file)| file.length - file.header);
@@ -46,7 +49,13 @@ pub(super) async fn read_page(local: &LocalMember, position: Option<BackupPositi
     let next = snapshot_index.map_or(0, |index| index + 1);
     let (applied_index, level) = local.network.machine.applied_level();
     let end = next.max(applied_index + 1);
-    let position = position.unwrap_or(BackupPosition { snapshot: snapshot_index, offset: 0, next, end, level });
+    let position = position.unwrap_or(BackupPosition {
+        snapshot: snapshot_index,
+        offset: 0,
+        next,
+        end,
+        level,
+    });
 
     // A backup cannot continue once a newer snapshot has replaced the one that it started with.
     let is_out_of_range = position.offset > snapshot_bytes || position.next > position.end;
@@ -55,7 +64,9 @@ pub(super) async fn read_page(local: &LocalMember, position: Option<BackupPositi
     }
 
     match snapshot {
-        Some((_, file)) if position.offset < snapshot_bytes => snapshot_page(local, file, position).await,
+        Some((_, file)) if position.offset < snapshot_bytes => {
+            snapshot_page(local, file, position).await
+        }
         _ => entries_page(local, position, snapshot_bytes).await,
     }
 }
@@ -66,8 +77,11 @@ async fn snapshot_page(
     file: SnapshotFile,
     position: BackupPosition,
 ) -> Result<BackupPage, Refusal> {
-    let result =
-        local.network.scope.blocking(move || file.read_frames(file.header + position.offset, PAGE_BYTES / 4)).await;
+    let result = local
+        .network
+        .scope
+        .blocking(move || file.read_frames(file.header + position.offset, PAGE_BYTES / 4))
+        .await;
     let bytes = result.map_err(|_| Refusal::Stopping)?.map_err(|error| {
         local.network.machine.suspect_snapshot(&error);
         Refusal::BackupGone
@@ -96,7 +110,8 @@ async fn entries_page(
     })?;
 
     // Entries are missing if the log was purged meanwhile.
-    let is_complete = (position.next..).zip(&entries).all(|(index, entry)| entry.log_id.index == index);
+    let is_complete =
+        (position.next..).zip(&entries).all(|(index, entry)| entry.log_id.index == index);
     if entries.is_empty() || !is_complete {
         return Err(Refusal::BackupGone);
     }
@@ -109,14 +124,16 @@ async fn entries_page(
         encode_entry(&entry)
     };
     let encoded_entries: Vec<Vec<u8>> = entries.into_iter().map(encode).collect();
-    let bytes = encode_frame(ENTRIES, &codec::encode(&encoded_entries)).map_err(|_| Refusal::TooLarge)?;
+    let bytes =
+        encode_frame(ENTRIES, &codec::encode(&encoded_entries)).map_err(|_| Refusal::TooLarge)?;
 
     Ok(BackupPage { bytes, next: Some(BackupPosition { next, ..position }) })
 }
 
 /// Returns the last bytes of a backup file.
 pub(super) fn footer(level: FormatLevel, snapshot_bytes: u64) -> io::Result<Vec<u8>> {
-    Ok([&encode_frame(LEVEL, &level.0.to_le_bytes())?[..], &snapshot_bytes.to_le_bytes(), &MAGIC].concat())
+    Ok([&encode_frame(LEVEL, &level.0.to_le_bytes())?[..], &snapshot_bytes.to_le_bytes(), &MAGIC]
+        .concat())
 }
 
 /// A complete backup file.
@@ -137,8 +154,10 @@ impl Backup {
         let footer_offset = file.length.checked_sub(FOOTER_BYTES).ok_or(CodecError::Damaged)?;
         let footer = file.read_part(footer_offset, FOOTER_BYTES as usize)?;
 
-        let (snapshot_bytes, magic) =
-            footer.last_chunk::<16>().and_then(|tail| tail.split_first_chunk()).ok_or(CodecError::Damaged)?;
+        let (snapshot_bytes, magic) = footer
+            .last_chunk::<16>()
+            .and_then(|tail| tail.split_first_chunk())
+            .ok_or(CodecError::Damaged)?;
         let snapshot_bytes = u64::from_le_bytes(*snapshot_bytes);
         if magic != MAGIC || snapshot_bytes > footer_offset {
             return Err(CodecError::Damaged.into());
@@ -179,7 +198,8 @@ impl Backup {
         }
 
         let encoded_entries: Vec<Vec<u8>> = codec::decode(&payload)?;
-        let entries = encoded_entries.iter().map(|bytes| decode_entry(bytes)).collect::<Result<_, _>>()?;
+        let entries =
+            encoded_entries.iter().map(|bytes| decode_entry(bytes)).collect::<Result<_, _>>()?;
         Ok(Some((entries, next)))
     }
 }
@@ -204,8 +224,8 @@ impl BackupContent {
 /// Reads and checks a whole backup file.
 ///
 /// # Errors
-/// [`io::ErrorKind::InvalidData`] if the file is incomplete, damaged, or not a backup. [`io::ErrorKind::Unsupported`]
-/// if it is too new for a build with these `levels`.
+/// [`io::ErrorKind::InvalidData`] if the file is incomplete, damaged, or not a backup.
+/// [`io::ErrorKind::Unsupported`] if it is too new for a build with these `levels`.
 pub fn verify(file: Arc<dyn DiskFile>, levels: LevelRange) -> io::Result<BackupContent> {
     let backup = Backup::open(file)?;
     levels.check_readable(backup.level).map_err(directory_level::into_io)?;

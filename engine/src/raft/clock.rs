@@ -2,8 +2,9 @@
 //!
 //! The leader takes the time in the replicated state, and advances it with its monotonic clock.
 //!
-//! Cluster time stops while there is no leader. A new leader continues from the replicated time, so the time between
-//! two leaders does not count. Cluster time never goes back, because the state keeps the highest time that was applied.
+//! Cluster time stops while there is no leader. A new leader continues from the replicated time, so
+//! the time between two leaders does not count. Cluster time never goes back, because the state
+//! keeps the highest time that was applied.
 
 use dfs_core::position::LeadershipId;
 use dfs_core::time::ClusterTime;
@@ -39,7 +40,8 @@ impl ClusterClock {
 
     /// Returns the current cluster time on the leader of `term`.
     ///
-    /// `applied_time` is the cluster time in the replicated state. A term's clock starts with the first call for that term.
+    /// `applied_time` is the cluster time in the replicated state. A term's clock starts with the
+    /// first call for that term.
     pub(super) fn read(&self, term: u64, applied_time: ClusterTime) -> ClusterTime {
         let now = Instant::now();
         let mut start = self.start.lock();
@@ -48,7 +50,8 @@ impl ClusterClock {
         let current_start = start.filter(|start| start.term == term).unwrap_or(new_start);
         let time = current_start.time.plus(now.saturating_duration_since(current_start.at));
 
-        // Jump forward if the state is ahead. An earlier leader's entries can be applied after this clock has started, and can carry a later time.
+        // Jump forward if the state is ahead. An earlier leader's entries can be applied after this
+        // clock has started, and can carry a later time.
         *start = Some(if applied_time > time { new_start } else { current_start });
         time.max(applied_time)
     }
@@ -68,11 +71,19 @@ mod tests {
         assert_eq!(clock.read(1, ClusterTime(100)), ClusterTime(140));
 
         tokio::time::advance(Duration::from_millis(10)).await;
-        assert_eq!(clock.read(1, ClusterTime(500)), ClusterTime(500), "entries of an earlier leader were applied");
+        assert_eq!(
+            clock.read(1, ClusterTime(500)),
+            ClusterTime(500),
+            "entries of an earlier leader were applied"
+        );
         tokio::time::advance(Duration::from_millis(10)).await;
         assert_eq!(clock.read(1, ClusterTime(500)), ClusterTime(510));
 
         tokio::time::advance(Duration::from_secs(60)).await;
-        assert_eq!(clock.read(4, ClusterTime(505)), ClusterTime(505), "the time between leaders does not count");
+        assert_eq!(
+            clock.read(4, ClusterTime(505)),
+            ClusterTime(505),
+            "the time between leaders does not count"
+        );
     }
 }

@@ -2,9 +2,12 @@
 //!
 //! They are separate from openraft's types, which change with its releases.
 //!
-//! Stored values start with the version of their kind. The version of a message is that of its request.
+//! Stored values start with the version of their kind. The version of a message is that of its
+//! request.
 
-use super::types::{LogEntry, LogId, Member, MemberId, Membership, Payload, StoredMembership, Vote, log_id};
+use super::types::{
+    LogEntry, LogId, Member, MemberId, Membership, Payload, StoredMembership, Vote, log_id,
+};
 use crate::key_value::Pairs;
 use dfs_core::encoding;
 use dfs_core::format::{AtLevel, FormatLevel};
@@ -32,7 +35,8 @@ macro_rules! versions {
     )+};
 }
 
-// The headers of logs and snapshots declare their versions next to their types. Adding a command does not change the version of `EntryForm`.
+// The headers of logs and snapshots declare their versions next to their types. Adding a command
+// does not change the version of `EntryForm`.
 versions! {
     EntryForm: 1;
     EntryForm<&Entry>: 1;
@@ -54,14 +58,16 @@ pub(super) enum CodecError {
     #[error("a stored record of Raft is damaged")]
     Damaged,
     #[error(
-        "a stored record of Raft has version {0}, which this build does not know; use the build that has written it"
+        "a stored record of Raft has version {0}, which this build does not know; use the build \
+         that has written it"
     )]
     UnknownVersion(u8),
 }
 
 impl From<CodecError> for io::Error {
     fn from(error: CodecError) -> io::Error {
-        // Use different error kinds: callers replace a damaged file, but must keep a file that another build wrote.
+        // Use different error kinds: callers replace a damaged file, but must keep a file that
+        // another build wrote.
         match error {
             CodecError::Damaged => io::Error::new(io::ErrorKind::InvalidData, error),
             CodecError::UnknownVersion(_) => io::Error::new(io::ErrorKind::Unsupported, error),
@@ -83,7 +89,9 @@ pub(super) fn size<T: Stored + Serialize>(value: &T) -> usize {
 pub(super) fn decode<T: Stored + DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     match bytes.split_first() {
         None => Err(CodecError::Damaged),
-        Some((&version, rest)) if version == T::VERSION => encoding::decode(rest).map_err(|_| CodecError::Damaged),
+        Some((&version, rest)) if version == T::VERSION => {
+            encoding::decode(rest).map_err(|_| CodecError::Damaged)
+        }
         Some((&version, _)) => Err(CodecError::UnknownVersion(version)),
     }
 }
@@ -136,7 +144,11 @@ impl From<Vote> for VoteForm {
 
 impl From<VoteForm> for Vote {
     fn from(form: VoteForm) -> Self {
-        if form.committed { Vote::new_committed(form.term, form.node) } else { Vote::new(form.term, form.node) }
+        if form.committed {
+            Vote::new_committed(form.term, form.node)
+        } else {
+            Vote::new(form.term, form.node)
+        }
     }
 }
 
@@ -179,7 +191,10 @@ pub(super) struct StoredMembershipForm {
 
 impl From<&StoredMembership> for StoredMembershipForm {
     fn from(stored: &StoredMembership) -> Self {
-        StoredMembershipForm { since: stored.log_id().map(LogIdForm::from), membership: stored.membership().into() }
+        StoredMembershipForm {
+            since: stored.log_id().map(LogIdForm::from),
+            membership: stored.membership().into(),
+        }
     }
 }
 
@@ -211,7 +226,9 @@ impl<'e> From<&'e LogEntry> for EntryForm<&'e Entry> {
     fn from(entry: &'e LogEntry) -> Self {
         let payload = match &entry.payload {
             Payload::Blank => PayloadForm::Blank,
-            Payload::Normal(entry) if entry.level() == FormatLevel::FIRST => PayloadForm::Normal(entry),
+            Payload::Normal(entry) if entry.level() == FormatLevel::FIRST => {
+                PayloadForm::Normal(entry)
+            }
             Payload::Normal(entry) => PayloadForm::SecondLevel(AtLevel(entry)),
             Payload::Membership(membership) => PayloadForm::Membership(membership.into()),
         };
@@ -220,11 +237,14 @@ impl<'e> From<&'e LogEntry> for EntryForm<&'e Entry> {
 }
 
 impl EntryForm {
-    /// Converts this to openraft's type. Returns an error if the entry contains an invalid membership.
+    /// Converts this to openraft's type. Returns an error if the entry contains an invalid
+    /// membership.
     pub(super) fn into_entry(self) -> Result<LogEntry, CodecError> {
         let payload = match self.payload {
             PayloadForm::Blank => Payload::Blank,
-            PayloadForm::Normal(entry) | PayloadForm::SecondLevel(AtLevel(entry)) => Payload::Normal(entry),
+            PayloadForm::Normal(entry) | PayloadForm::SecondLevel(AtLevel(entry)) => {
+                Payload::Normal(entry)
+            }
             PayloadForm::Membership(membership) => Payload::Membership(membership.try_into()?),
         };
         Ok(LogEntry { log_id: self.id.into(), payload })

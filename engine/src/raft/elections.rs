@@ -1,11 +1,13 @@
 //! Decides when this metadata node stands for election.
 //!
-//! openraft can do this itself, but only with fixed timeouts. On disks whose flushes take as long as the timeout, each
-//! election is interrupted by the next one, and no leader is ever elected. Here, the timeout depends on how long the log
-//! needs for a flush, and doubles after repeated elections without a result. On fast disks it is [`TIMEOUT_MIN`].
+//! openraft can do this itself, but only with fixed timeouts. On disks whose flushes take as long
+//! as the timeout, each election is interrupted by the next one, and no leader is ever elected.
+//! Here, the timeout depends on how long the log needs for a flush, and doubles after repeated
+//! elections without a result. On fast disks it is [`TIMEOUT_MIN`].
 //!
-//! A member that was restored from an older copy has forgotten entries, so it would vote for a candidate that lacks
-//! them too. Members therefore compare a candidate's log with the logs that other nodes reported, as well as their own.
+//! A member that was restored from an older copy has forgotten entries, so it would vote for a
+//! candidate that lacks them too. Members therefore compare a candidate's log with the logs that
+//! other nodes reported, as well as their own.
 
 use super::codec::LogIdForm;
 use super::own_member::OwnMember;
@@ -21,7 +23,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// Minimum time that a member waits after a leader or candidate was last active, before it starts an election.
+/// Minimum time that a member waits after a leader or candidate was last active, before it starts
+/// an election.
 const TIMEOUT_MIN: Duration = Duration::from_millis(300);
 /// Upper limit for doubling the timeout after failed elections.
 ///
@@ -69,7 +72,8 @@ struct ElectionState {
     preferred: Option<PreferredLog>,
 }
 
-/// The longest log that was reported while a node started. Candidates must match it for a short time.
+/// The longest log that was reported while a node started. Candidates must match it for a short
+/// time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct PreferredLog {
     last: LogIdForm,
@@ -119,21 +123,24 @@ impl Elections {
         self.state.lock().last_event_at = Instant::now();
     }
 
-    /// Records that candidates need the entry `committed`, and for a short time also the entry `preferred`.
+    /// Records that candidates need the entry `committed`, and for a short time also the entry
+    /// `preferred`.
     pub(super) fn require(&self, committed: Option<LogIdForm>, preferred: Option<LogIdForm>) {
         let mut state = self.state.lock();
         let now = Instant::now();
         state.required = state.required.max(committed);
 
         let current = state.preferred.filter(|log| log.expires_at > now);
-        let candidate = preferred.map(|last| PreferredLog { last, expires_at: now + PREFER_LONGEST_LOG_FOR });
+        let candidate =
+            preferred.map(|last| PreferredLog { last, expires_at: now + PREFER_LONGEST_LOG_FOR });
         state.preferred = current.max(candidate);
     }
 
     /// Returns true if a candidate whose log ends with `last` has all required entries.
     pub(super) fn accepts(&self, last: Option<LogIdForm>) -> bool {
         let state = self.state.lock();
-        let preferred = state.preferred.filter(|log| log.expires_at > Instant::now()).map(|log| log.last);
+        let preferred =
+            state.preferred.filter(|log| log.expires_at > Instant::now()).map(|log| log.last);
         last >= state.required.max(preferred)
     }
 
@@ -190,7 +197,10 @@ impl Elections {
             let (is_leader, is_voter) = {
                 let metrics = raft.metrics();
                 let metrics = metrics.borrow_watched();
-                (metrics.state == ServerState::Leader, metrics.membership_config.voter_ids().any(|id| id == member))
+                (
+                    metrics.state == ServerState::Leader,
+                    metrics.membership_config.voter_ids().any(|id| id == member),
+                )
             };
             if is_leader {
                 self.heard_leader();
@@ -205,7 +215,10 @@ impl Elections {
 
             if !self.accepts(log.extent().and_then(|log| log.last)) {
                 if self.silence() > EXPLAIN_AFTER {
-                    tracing::warn!("this node cannot lead: another metadata node has committed entries that it lacks");
+                    tracing::warn!(
+                        "this node cannot lead: another metadata node has committed entries that \
+                         it lacks"
+                    );
                 }
                 self.postpone();
                 continue;
@@ -221,8 +234,8 @@ impl Elections {
 
 /// Returns how long a member waits after it loses its leader, or after a failed election.
 ///
-/// `flush_time` is the duration of one log flush. `attempts` counts the member's elections since it heard from a
-/// leader. `random` varies the result, so that members do not stand at the same time.
+/// `flush_time` is the duration of one log flush. `attempts` counts the member's elections since it
+/// heard from a leader. `random` varies the result, so that members do not stand at the same time.
 fn timeout(flush_time: Duration, attempts: u32, random: u64) -> Duration {
     let base = TIMEOUT_MIN.max(flush_time * FLUSHES_PER_ELECTION);
     let doublings = attempts.saturating_sub(QUICK_ELECTIONS).min(DOUBLINGS_MAX);
@@ -237,7 +250,9 @@ mod tests {
 
     #[test]
     fn the_timeout_follows_the_disk_and_doubles_without_a_result() {
-        let ms = |flush, elections, random| timeout(Duration::from_millis(flush), elections, random).as_millis();
+        let ms = |flush, elections, random| {
+            timeout(Duration::from_millis(flush), elections, random).as_millis()
+        };
 
         assert_eq!([ms(1, 0, 0), ms(1, 0, 500), ms(1, 0, 1000)], [350, 400, 450]);
         assert_eq!([1, 2, 3, 4].map(|elections| ms(1, elections, 500)), [400, 400, 800, 1_600]);

@@ -1,4 +1,5 @@
-//! The public interface of the running Raft engine. The handle forwards each call to one of these parts:
+//! The public interface of the running Raft engine. The handle forwards each call to one of these
+//! parts:
 //!
 //! | part | owns | uses |
 //! |---|---|---|
@@ -22,7 +23,8 @@ use super::writer::LogWriter;
 use super::{RaftFailure, StateView, backup};
 use dfs_core::id::{ClusterId, NodeId, NodeName};
 use dfs_core::meta::{
-    Access, Caller, HistoryProgress, LogCommand, MetadataError, Outcome, Proposal, StateReader, StorageNodes,
+    Access, Caller, HistoryProgress, LogCommand, MetadataError, Outcome, Proposal, StateReader,
+    StorageNodes,
 };
 use dfs_core::model::Signer;
 use dfs_core::position::{LeadershipId, LogPosition};
@@ -63,12 +65,17 @@ pub struct RaftHandle {
 }
 
 impl RaftHandle {
-    pub(super) fn new(local: LocalMember, seeds: Vec<HostAddress>, wall_clock: Arc<dyn WallClock>) -> RaftHandle {
+    pub(super) fn new(
+        local: LocalMember,
+        seeds: Vec<HostAddress>,
+        wall_clock: Arc<dyn WallClock>,
+    ) -> RaftHandle {
         let local = Arc::new(local);
         let writer = Arc::new(LogWriter::new(local.clone(), wall_clock));
         let reader = Arc::new(ConfirmedReader::new(local.clone()));
         let introductions = Arc::new(Introductions::new(local.clone(), writer.clone(), seeds));
-        let members = Arc::new(MemberUpdater::new(local.clone(), writer.clone(), introductions.clone()));
+        let members =
+            Arc::new(MemberUpdater::new(local.clone(), writer.clone(), introductions.clone()));
         let server = Arc::new(RaftServer::new(local.clone(), introductions.clone()));
 
         RaftHandle { local, writer, reader, introductions, members, server }
@@ -76,12 +83,16 @@ impl RaftHandle {
 
     /// Writes a command to the replicated log, and returns its outcome once it is applied here.
     ///
-    /// If an equal command (apart from the chosen storage nodes) is already in flight, waits for that one instead.
+    /// If an equal command (apart from the chosen storage nodes) is already in flight, waits for
+    /// that one instead.
     ///
     /// # Errors
-    /// The refusal of the command. [`Refusal::NotLeader`] if this node is not the leader. [`Refusal::Unavailable`]
-    /// without a quorum; the command may still be applied later.
-    pub fn write<C: LogCommand>(&self, command: C) -> impl Future<Output = Result<C::Outcome, Refusal>> {
+    /// The refusal of the command. [`Refusal::NotLeader`] if this node is not the leader.
+    /// [`Refusal::Unavailable`] without a quorum; the command may still be applied later.
+    pub fn write<C: LogCommand>(
+        &self,
+        command: C,
+    ) -> impl Future<Output = Result<C::Outcome, Refusal>> {
         self.write_for(&Caller::Cluster, command)
     }
 
@@ -94,17 +105,23 @@ impl RaftHandle {
         caller: &Caller,
         command: C,
     ) -> impl Future<Output = Result<C::Outcome, Refusal>> {
-        self.write_proposal(caller, command.into()).map(|outcome| C::outcome(outcome?).ok_or(Refusal::Internal))
+        self.write_proposal(caller, command.into())
+            .map(|outcome| C::outcome(outcome?).ok_or(Refusal::Internal))
     }
 
     /// Like [`RaftHandle::write_for`], for a command of any type.
     ///
     /// # Errors
     /// The errors of [`RaftHandle::write`].
-    pub fn write_proposal(&self, caller: &Caller, proposal: Proposal) -> BoxFuture<'_, Result<Outcome, Refusal>> {
+    pub fn write_proposal(
+        &self,
+        caller: &Caller,
+        proposal: Proposal,
+    ) -> BoxFuture<'_, Result<Outcome, Refusal>> {
         let caller = caller.clone();
         Box::pin(async move {
-            // Check anonymous requests before they are appended, so that strangers cannot fill the log.
+            // Check anonymous requests before they are appended, so that strangers cannot fill the
+            // log.
             if matches!(caller, Caller::Signed { signer: Signer::Anonymous, .. }) {
                 Box::pin(self.check_rights(caller.clone(), proposal.clone())).await?;
             }
@@ -138,7 +155,8 @@ impl RaftHandle {
     /// A quorum confirms that this metadata node is still the leader.
     ///
     /// # Errors
-    /// [`Refusal::NotLeader`] if this node is not the leader. [`Refusal::Unavailable`] without a quorum.
+    /// [`Refusal::NotLeader`] if this node is not the leader. [`Refusal::Unavailable`] without a
+    /// quorum.
     pub async fn read_index(&self) -> Result<(), Refusal> {
         self.reader.read_index().await
     }
@@ -189,7 +207,8 @@ impl RaftHandle {
     /// Reads the state of this metadata node, which may be older than the leader's.
     ///
     /// # Errors
-    /// The refusal that `read` returns, [`Refusal::Internal`] if the state cannot be read, [`Refusal::Stopping`].
+    /// The refusal that `read` returns, [`Refusal::Internal`] if the state cannot be read,
+    /// [`Refusal::Stopping`].
     pub fn read_local<T, E>(
         &self,
         read: impl FnOnce(&StateView) -> Result<T, E> + Send + 'static,
@@ -219,9 +238,13 @@ impl RaftHandle {
     /// Returns the next part of a backup, or the first part of a new one.
     ///
     /// # Errors
-    /// [`Refusal::BackupGone`] if this node no longer has the snapshot or the log entries of the backup, or finds
-    /// them damaged. Start a new one. [`Refusal::NotLeader`] if this node is not the leader.
-    pub async fn read_backup(&self, position: Option<BackupPosition>) -> Result<BackupPage, Refusal> {
+    /// [`Refusal::BackupGone`] if this node no longer has the snapshot or the log entries of the
+    /// backup, or finds them damaged. Start a new one. [`Refusal::NotLeader`] if this node is not
+    /// the leader.
+    pub async fn read_backup(
+        &self,
+        position: Option<BackupPosition>,
+    ) -> Result<BackupPage, Refusal> {
         self.check_leadership()?;
         backup::read_page(&self.local, position).await
     }
@@ -266,13 +289,18 @@ impl RaftHandle {
     ///
     /// # Errors
     /// [`Refusal::RecoveryNeeded`] if the metadata is an old copy, and the refusals of a write.
-    pub async fn confirm_position(&self, witness: NodeName, position: LogPosition) -> Result<(), Refusal> {
+    pub async fn confirm_position(
+        &self,
+        witness: NodeName,
+        position: LogPosition,
+    ) -> Result<(), Refusal> {
         self.writer.confirm_position(witness, position).await
     }
 
     /// Checks that the metadata nodes have enough free space for new files.
     ///
-    /// If any voter's disk is nearly full, a majority of the voters must respond and have free space.
+    /// If any voter's disk is nearly full, a majority of the voters must respond and have free
+    /// space.
     ///
     /// # Errors
     /// [`Refusal::MetadataFull`].
@@ -294,8 +322,8 @@ impl RaftHandle {
 
     /// Creates a cluster of the metadata nodes `members`.
     ///
-    /// They must be running, and must not belong to a cluster. After [`InitialiseError::NoResponse`] or
-    /// [`InitialiseError::NoMajority`], retry on the same node.
+    /// They must be running, and must not belong to a cluster. After
+    /// [`InitialiseError::NoResponse`] or [`InitialiseError::NoMajority`], retry on the same node.
     ///
     /// # Errors
     /// [`InitialiseError`].
@@ -306,16 +334,19 @@ impl RaftHandle {
         settings: ClusterSettings,
         secret: TokenSecret,
     ) -> Result<(), InitialiseError> {
-        let initialisation =
-            Initialisation { local: &self.local, writer: &self.writer, introductions: &self.introductions };
+        let initialisation = Initialisation {
+            local: &self.local,
+            writer: &self.writer,
+            introductions: &self.introductions,
+        };
         initialisation.initialise(members, cluster, settings, secret).await
     }
 
     /// Adds a metadata node to the cluster. It gets a vote when it has caught up.
     ///
     /// # Errors
-    /// [`Refusal::NodeSilent`] if the node does not respond at this address. [`Refusal::WrongCluster`] if it belongs to
-    /// another cluster.
+    /// [`Refusal::NodeSilent`] if the node does not respond at this address.
+    /// [`Refusal::WrongCluster`] if it belongs to another cluster.
     pub async fn add_member(&self, node: NodeAddress) -> Result<(), Refusal> {
         self.members.add_member(node).await
     }
@@ -326,8 +357,8 @@ impl RaftHandle {
     /// `prepare` runs after all checks, and before the change.
     ///
     /// # Errors
-    /// [`Refusal::NotLeader`] if this node is not the leader or has just stepped down. Retry at the new leader.
-    /// [`Refusal::MajorityNeeded`] if too few of the other nodes respond.
+    /// [`Refusal::NotLeader`] if this node is not the leader or has just stepped down. Retry at the
+    /// new leader. [`Refusal::MajorityNeeded`] if too few of the other nodes respond.
     pub async fn remove_member(
         &self,
         node: NodeId,
@@ -350,18 +381,20 @@ impl RaftHandle {
 
     /// Runs the engine's background work.
     ///
-    /// On the leader, this keeps the list of members up to date. A node without a leader announces its address to the
-    /// others. Every node watches its own log, disk and snapshot. In a cluster of several nodes, a member takes no part
-    /// in Raft until this runs.
+    /// On the leader, this keeps the list of members up to date. A node without a leader announces
+    /// its address to the others. Every node watches its own log, disk and snapshot. In a cluster
+    /// of several nodes, a member takes no part in Raft until this runs.
     ///
-    /// The future may be replacing the log or the state at any time, so it cannot be dropped and started again.
+    /// The future may be replacing the log or the state at any time, so it cannot be dropped and
+    /// started again.
     pub async fn watch_members(self) -> Infallible {
         self.members.watch_members().await
     }
 
     /// Serves one [`Service::Raft`](dfs_core::wire::Service::Raft) request of another node.
     ///
-    /// Call this in a separate task, because a stream of log entries stays open for as long as its sender leads.
+    /// Call this in a separate task, because a stream of log entries stays open for as long as its
+    /// sender leads.
     pub async fn serve(&self, inbound: InboundRequest) {
         self.server.serve(inbound).await;
     }
@@ -403,7 +436,10 @@ impl RaftHandle {
     /// Returns the name and length of two queues: log writes, and jobs that apply entries.
     #[must_use]
     pub fn queues(&self) -> [(&'static str, usize); 2] {
-        [("raft-log", self.local.own().log.waiting()), ("raft-apply", self.local.network.machine.waiting())]
+        [
+            ("raft-log", self.local.own().log.waiting()),
+            ("raft-apply", self.local.network.machine.waiting()),
+        ]
     }
 
     /// Returns a receiver that is notified whenever the state of the Raft engine changes.
@@ -414,8 +450,8 @@ impl RaftHandle {
 
     /// Returns the leader, the members and this node's progress, as clients receive them.
     ///
-    /// This node is listed with its current address, even if the log still has an old one. Clients save the list, and
-    /// would otherwise forget the only address that works.
+    /// This node is listed with its current address, even if the log still has an old one. Clients
+    /// save the list, and would otherwise forget the only address that works.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         let mut state = self.state();
@@ -437,11 +473,16 @@ impl RaftHandle {
 
     /// Returns cluster time, the replicated clock.
     ///
-    /// The clock advances on the leader. Other metadata nodes return the time of the last entry that they applied.
+    /// The clock advances on the leader. Other metadata nodes return the time of the last entry
+    /// that they applied.
     #[must_use]
     pub fn cluster_time(&self) -> ClusterTime {
         let state = self.local.states.borrow();
-        if state.leads() { self.local.clock.read(state.term, state.cluster_time) } else { state.cluster_time }
+        if state.leads() {
+            self.local.clock.read(state.term, state.cluster_time)
+        } else {
+            state.cluster_time
+        }
     }
 
     /// Reads the clock of this leader.
@@ -453,7 +494,10 @@ impl RaftHandle {
         self.local.check_leads(&state)?;
 
         let clock = &self.local.clock;
-        Ok(LeaderTime { leadership: clock.leadership(state.term), time: clock.read(state.term, state.cluster_time) })
+        Ok(LeaderTime {
+            leadership: clock.leadership(state.term),
+            time: clock.read(state.term, state.cluster_time),
+        })
     }
 
     /// Returns true if this node is a voter in the last committed membership that it knows.
@@ -461,7 +505,10 @@ impl RaftHandle {
     /// A node that lost its log cannot tell that it was a voter before.
     #[must_use]
     pub fn has_vote(&self) -> bool {
-        votes(&self.local.raft().metrics().borrow_watched().committed_membership_config, self.local.member())
+        votes(
+            &self.local.raft().metrics().borrow_watched().committed_membership_config,
+            self.local.member(),
+        )
     }
 
     /// Returns the metadata nodes whose state differs from the others'.
@@ -489,13 +536,16 @@ impl RaftHandle {
     /// Waits until Raft stops, and returns the reason.
     pub async fn failed(&self) -> RaftFailure {
         let mut states = self.states();
-        let Ok(state) = states.wait_for(|state| state.running.is_err()).await else { return RaftFailure::Stopped };
+        let Ok(state) = states.wait_for(|state| state.running.is_err()).await else {
+            return RaftFailure::Stopped;
+        };
         state.running.err().unwrap_or(RaftFailure::Stopped)
     }
 
     /// Stops Raft and closes its files, so that the engine can be opened again.
     ///
-    /// All later calls on any handle fail. A [`StateView`] that is still in use keeps the state's key-value store open.
+    /// All later calls on any handle fail. A [`StateView`] that is still in use keeps the state's
+    /// key-value store open.
     pub async fn shutdown(&self) {
         // This fails only if Raft has already stopped.
         let _ = self.local.raft().shutdown().await;

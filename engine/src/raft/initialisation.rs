@@ -48,10 +48,16 @@ pub enum InitialiseError {
     /// Most members have lost their logs since an earlier attempt to initialise this cluster.
     ///
     /// Start all members with empty data directories.
-    #[error("the data directories of most members have changed since an earlier attempt; start all with empty ones")]
+    #[error(
+        "the data directories of most members have changed since an earlier attempt; start all \
+         with empty ones"
+    )]
     OtherLogs,
     /// The members did not elect a leader in time. Retry on the same node.
-    #[error("the members elected no leader; check that they can reach each other, then initialise again on this node")]
+    #[error(
+        "the members elected no leader; check that they can reach each other, then initialise \
+         again on this node"
+    )]
     NoMajority,
     /// Raft stopped during the initialisation.
     #[error(transparent)]
@@ -85,16 +91,20 @@ impl Initialisation<'_> {
         let nodes = self.identify(&members, INITIALISE_WAIT).await?;
         match self.local.raft().initialize(nodes.clone()).await {
             Ok(()) => {}
-            // An earlier attempt stored the members, but may not have written the first entry. Resume it if a majority of
-            // those members still has its log.
+            // An earlier attempt stored the members, but may not have written the first entry.
+            // Resume it if a majority of those members still has its log.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
-                let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
-                let surviving_voters = membership.voter_ids().filter(|voter| nodes.contains_key(voter)).count();
+                let membership =
+                    self.local.raft().metrics().borrow_watched().membership_config.clone();
+                let surviving_voters =
+                    membership.voter_ids().filter(|voter| nodes.contains_key(voter)).count();
                 if surviving_voters * 2 <= membership.voter_ids().count() {
                     return Err(InitialiseError::OtherLogs);
                 }
             }
-            Err(RaftError::APIError(InitializeError::NotInMembers(_))) => return Err(InitialiseError::NotAMember),
+            Err(RaftError::APIError(InitializeError::NotInMembers(_))) => {
+                return Err(InitialiseError::NotAMember);
+            }
             Err(RaftError::Fatal(fatal)) => return Err(RaftFailure::from(&fatal).into()),
         }
 
@@ -114,9 +124,12 @@ impl Initialisation<'_> {
     async fn write_first(&self, command: Initialise) -> Result<(), InitialiseError> {
         let mut states = self.local.states.subscribe();
         loop {
-            let ready = states.wait_for(|state| state.leads() || state.cluster.is_some() || state.running.is_err());
+            let ready = states.wait_for(|state| {
+                state.leads() || state.cluster.is_some() || state.running.is_err()
+            });
             let Ok(state) = timeout(ELECTION_WAIT, ready).await else {
-                // Another member may have won. It hands over when it learns that this node is initialising the cluster.
+                // Another member may have won. It hands over when it learns that this node is
+                // initialising the cluster.
                 self.introductions.introduce_to_all().await;
                 continue;
             };
@@ -146,17 +159,22 @@ impl Initialisation<'_> {
         wait: Duration,
     ) -> Result<BTreeMap<MemberId, Member>, InitialiseError> {
         let deadline = Instant::now() + wait;
-        let mut members = BTreeMap::from([(self.local.member(), Member { address: self.local.address })]);
+        let mut members =
+            BTreeMap::from([(self.local.member(), Member { address: self.local.address })]);
         let mut pending_nodes: VecDeque<_> =
             nodes.iter().filter(|(node, _)| **node != self.local.member().node).collect();
 
         while let Some((node, address)) = pending_nodes.pop_front() {
             match self.introductions.introduce(*address, Some(*node)).await {
-                Some(Introduction { cluster: Some(_), .. }) => return Err(InitialiseError::MemberInUse(*node)),
+                Some(Introduction { cluster: Some(_), .. }) => {
+                    return Err(InitialiseError::MemberInUse(*node));
+                }
                 Some(Introduction { member, address, .. }) => {
                     members.insert(member, Member { address });
                 }
-                None if Instant::now() >= deadline => return Err(InitialiseError::NoResponse(*node)),
+                None if Instant::now() >= deadline => {
+                    return Err(InitialiseError::NoResponse(*node));
+                }
                 None => {
                     pending_nodes.push_back((node, address));
                     sleep(INTRODUCTION_RETRY_PAUSE).await;

@@ -1,4 +1,5 @@
-//! Read-only access to the log and the state of a metadata node, running or stopped, for consistency checks.
+//! Read-only access to the log and the state of a metadata node, running or stopped, for
+//! consistency checks.
 //!
 //! The functions read the files and key-value stores directly, and block the thread.
 
@@ -93,13 +94,16 @@ fn read_log_place(view: &dyn KeyValueView, key: &[u8]) -> Result<Option<LogPlace
 /// # Errors
 /// The log cannot be read, or is damaged.
 pub fn log(disk: &dyn Disk, first: u64) -> io::Result<StoredLog> {
-    let Some(raft_log) = ReadLog::read(disk).map_err(io::Error::other)? else { return Ok(StoredLog::default()) };
+    let Some(raft_log) = ReadLog::read(disk).map_err(io::Error::other)? else {
+        return Ok(StoredLog::default());
+    };
 
     let stored_entry = |bytes: Vec<u8>| -> io::Result<StoredEntry> {
         let id = decode_entry(&bytes)?.log_id;
         Ok(StoredEntry { place: LogIdForm::from(id).into(), hash: Digest::of(&bytes) })
     };
-    let stored_vote = |VoteForm { term, committed, node }| StoredVote { term, node: node.node, won: committed };
+    let stored_vote =
+        |VoteForm { term, committed, node }| StoredVote { term, node: node.node, won: committed };
 
     Ok(StoredLog {
         node: Some(raft_log.head.node),
@@ -107,7 +111,11 @@ pub fn log(disk: &dyn Disk, first: u64) -> io::Result<StoredLog> {
         vote: raft_log.head.vote.map(stored_vote),
         purged: raft_log.head.purged.map(LogPlace::from),
         committed: raft_log.head.committed.map(LogPlace::from),
-        entries: raft_log.entries(first)?.into_iter().map(stored_entry).collect::<Result<_, _>>()?,
+        entries: raft_log
+            .entries(first)?
+            .into_iter()
+            .map(stored_entry)
+            .collect::<Result<_, _>>()?,
     })
 }
 
@@ -116,7 +124,9 @@ pub fn log(disk: &dyn Disk, first: u64) -> io::Result<StoredLog> {
 /// # Errors
 /// The log cannot be read, or is damaged.
 pub fn command_entries(disk: &dyn Disk, first: u64) -> io::Result<Vec<Entry>> {
-    let Some(raft_log) = ReadLog::read(disk).map_err(io::Error::other)? else { return Ok(Vec::new()) };
+    let Some(raft_log) = ReadLog::read(disk).map_err(io::Error::other)? else {
+        return Ok(Vec::new());
+    };
 
     let mut entries = Vec::new();
     for bytes in raft_log.entries(first)? {

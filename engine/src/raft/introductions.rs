@@ -1,7 +1,8 @@
 //! How metadata nodes introduce themselves to each other, and what they learn from that.
 //!
-//! An introduction contains a node's id, its address, the end of its log, and whether it takes part in Raft. Nodes
-//! introduce themselves when they start, and while they have no leader. The leader does so regularly.
+//! An introduction contains a node's id, its address, the end of its log, and whether it takes part
+//! in Raft. Nodes introduce themselves when they start, and while they have no leader. The leader
+//! does so regularly.
 
 use super::RaftFailure;
 use super::agreement::KnownDigests;
@@ -49,7 +50,11 @@ pub(super) struct Introductions {
 }
 
 impl Introductions {
-    pub(super) fn new(local: Arc<LocalMember>, writer: Arc<LogWriter>, seeds: Vec<HostAddress>) -> Introductions {
+    pub(super) fn new(
+        local: Arc<LocalMember>,
+        writer: Arc<LogWriter>,
+        seeds: Vec<HostAddress>,
+    ) -> Introductions {
         Introductions {
             local,
             writer,
@@ -63,7 +68,8 @@ impl Introductions {
 
     /// Introduces a starting process to the other members, and then lets it take part in Raft.
     ///
-    /// Their responses show whether this member also runs elsewhere, and which entries a candidate must have.
+    /// Their responses show whether this member also runs elsewhere, and which entries a candidate
+    /// must have.
     pub(super) async fn finish_start(&self) {
         if self.local.participation() != Participation::Starting {
             return;
@@ -71,8 +77,9 @@ impl Introductions {
 
         let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
         let others = membership.nodes().filter(|(_, member)| member.address != self.local.address);
-        let mut answers: FuturesUnordered<_> =
-            others.map(|(id, member)| self.introduce(member.address, Some(id.node)).boxed()).collect();
+        let mut answers: FuturesUnordered<_> = others
+            .map(|(id, member)| self.introduce(member.address, Some(id.node)).boxed())
+            .collect();
 
         // Wait until the leader responds, or until all requests have ended or timed out.
         while let Some(answer) = answers.next().await {
@@ -88,7 +95,8 @@ impl Introductions {
     /// Introduces this node to all metadata nodes that it knows.
     pub(super) async fn introduce_to_all(&self) {
         let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
-        let other_members = membership.nodes().filter(|(id, _)| id.node != self.local.member().node);
+        let other_members =
+            membership.nodes().filter(|(id, _)| id.node != self.local.member().node);
         let other_members: Vec<(MemberId, SocketAddr)> =
             other_members.map(|(id, member)| (*id, member.address)).collect();
         join_all(other_members.iter().map(|(member, address)| self.find(*member, *address))).await;
@@ -96,15 +104,22 @@ impl Introductions {
         // Also try the seed addresses that belong to no known member.
         let seeds = self.local.network.peers.resolve(&self.seeds).await;
         let is_new = |other: &SocketAddr| {
-            *other != self.local.address && other_members.iter().all(|(_, address)| address != other)
+            *other != self.local.address
+                && other_members.iter().all(|(_, address)| address != other)
         };
-        join_all(seeds.into_iter().filter(is_new).map(|address| self.introduce(address, None))).await;
+        join_all(seeds.into_iter().filter(is_new).map(|address| self.introduce(address, None)))
+            .await;
     }
 
     /// Exchanges introductions with a member's node, wherever it responds.
     ///
-    /// Tries `listed_address` and all other known addresses of the node. Returns `None` if none of them responds.
-    pub(super) async fn find(&self, member: MemberId, listed_address: SocketAddr) -> Option<Introduction> {
+    /// Tries `listed_address` and all other known addresses of the node. Returns `None` if none of
+    /// them responds.
+    pub(super) async fn find(
+        &self,
+        member: MemberId,
+        listed_address: SocketAddr,
+    ) -> Option<Introduction> {
         for address in self.local.network.addresses.candidates(member, listed_address) {
             if let Some(introduction) = self.introduce(address, Some(member.node)).await {
                 return Some(introduction);
@@ -120,7 +135,8 @@ impl Introductions {
             return Ok(());
         }
 
-        // Refresh the reports before refusing, because space may have been freed since the last check.
+        // Refresh the reports before refusing, because space may have been freed since the last
+        // check.
         self.refresh_own_space().await;
         self.introduce_to_all().await;
         if self.has_space() { Ok(()) } else { Err(Refusal::MetadataFull) }
@@ -138,7 +154,8 @@ impl Introductions {
         voters.retain(|member| member.votes);
 
         let is_full = |member: &MemberView| self.full_disks.contains(member.id.node);
-        let usable_voters = voters.iter().filter(|member| member.responds && !is_full(member)).count();
+        let usable_voters =
+            voters.iter().filter(|member| member.responds && !is_full(member)).count();
         !voters.iter().any(is_full) || usable_voters * 2 > voters.len()
     }
 
@@ -146,7 +163,9 @@ impl Introductions {
     pub(super) async fn refresh_own_space(&self) {
         let node = self.local.member().node;
         let machine = self.local.network.machine.clone();
-        let Ok(is_nearly_full) = self.local.network.scope.blocking(move || machine.is_nearly_full()).await else {
+        let Ok(is_nearly_full) =
+            self.local.network.scope.blocking(move || machine.is_nearly_full()).await
+        else {
             return;
         };
 
@@ -168,23 +187,30 @@ impl Introductions {
         let is_same_cluster = own.cluster.is_some() && own.cluster == other.cluster;
         let is_comparable = is_same_cluster && own_state.index >= other_state.index;
 
-        // Skip a node that has the same log. If its state differs nevertheless, the comparison of digests detects that.
+        // Skip a node that has the same log. If its state differs nevertheless, the comparison of
+        // digests detects that.
         if !is_comparable || own.shares_log_with(other) {
             return false;
         }
 
         let position = other_state.position;
         !own_state.position.covers(position)
-            && self.local.read_local(move |view| meta::has_position(view, position)).await == Ok(false)
+            && self.local.read_local(move |view| meta::has_position(view, position)).await
+                == Ok(false)
     }
 
     /// Acts on another node's introduction. `own` is this node's side of the same exchange.
     fn learn(&self, own: &Introduction, other: &Introduction) {
-        // Stop if this build does not support the cluster's format level: it could not decode the leader's entries.
-        if let Err(unsupported) = self.local.network.machine.level().supported().check_readable(other.level)
+        // Stop if this build does not support the cluster's format level: it could not decode the
+        // leader's entries.
+        if let Err(unsupported) =
+            self.local.network.machine.level().supported().check_readable(other.level)
             && own.cluster.is_none_or(|cluster| Some(cluster) == other.cluster)
         {
-            return self.local.states.send_modify(|state| state.running = Err(RaftFailure::Level(unsupported)));
+            return self
+                .local
+                .states
+                .send_modify(|state| state.running = Err(RaftFailure::Level(unsupported)));
         }
 
         // If two processes run with copies of one log, only one of them may keep it.
@@ -195,7 +221,8 @@ impl Introductions {
             return;
         }
 
-        // Withdraw from Raft if the leader has a different history, which would overwrite this node's entries.
+        // Withdraw from Raft if the leader has a different history, which would overwrite this
+        // node's entries.
         let diverges = own.diverges || other.diverges;
         if diverges && other.leads && !own.leads {
             self.local.mark_conflicting();
@@ -209,8 +236,17 @@ impl Introductions {
             self.require_entries_of(own, other);
         }
 
-        // Ignore the disk and state of a process that is not a member. It may be a second process of a member's node.
-        if self.local.raft().metrics().borrow_watched().membership_config.get_node(&other.member).is_some() {
+        // Ignore the disk and state of a process that is not a member. It may be a second process
+        // of a member's node.
+        if self
+            .local
+            .raft()
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .get_node(&other.member)
+            .is_some()
+        {
             self.full_disks.learn(other.member.node, other.nearly_full);
             self.learn_digests(own, other);
         }
@@ -218,10 +254,13 @@ impl Introductions {
 
     /// Requires candidates to have the other node's committed entries.
     ///
-    /// If either node is starting, candidates also need the other node's uncommitted entries for a short time.
+    /// If either node is starting, candidates also need the other node's uncommitted entries for a
+    /// short time.
     fn require_entries_of(&self, own: &Introduction, other: &Introduction) {
-        let is_start = [own, other].iter().any(|node| node.participation == Participation::Starting);
-        let preferred = if is_start && other.participation.is_usable() { other.log.last } else { None };
+        let is_start =
+            [own, other].iter().any(|node| node.participation == Participation::Starting);
+        let preferred =
+            if is_start && other.participation.is_usable() { other.log.last } else { None };
         self.local.elections.require(other.log.committed, preferred);
     }
 
@@ -231,7 +270,8 @@ impl Introductions {
         self.digests.learn(own.member.node, self.local.network.machine.checkpoints(), &voters);
 
         // Digests are comparable only if both nodes have the same log.
-        let digests = if own.shares_log_with(other) { other.digests.clone() } else { Default::default() };
+        let digests =
+            if own.shares_log_with(other) { other.digests.clone() } else { Default::default() };
         self.digests.learn(other.member.node, digests, &voters);
     }
 
@@ -241,12 +281,14 @@ impl Introductions {
             self.refresh_own_space().await;
         }
 
-        // Build the response before learning the sender's address, so that it contains the previous one.
+        // Build the response before learning the sender's address, so that it contains the previous
+        // one.
         let mut own = self.introduction();
         own.diverges = self.diverges_from(&own, introduction).await;
         self.learn(&own, introduction);
 
-        // If this node won a new cluster's first election, hand over to the node that is initialising the cluster.
+        // If this node won a new cluster's first election, hand over to the node that is
+        // initialising the cluster.
         if introduction.initialises && self.local.is_leader() && !self.local.is_initialised() {
             // If this fails, the other node introduces itself again.
             let _ = self.local.raft().trigger().transfer_leader(introduction.member).await;
@@ -276,18 +318,27 @@ impl Introductions {
             initialises: self.initialises.load(Ordering::Relaxed),
             nearly_full: self.full_disks.contains(own.id.node),
             digests: self.local.network.machine.checkpoints(),
-            others: membership.nodes().filter(|(id, _)| id.node != own.id.node).map(address_of).collect(),
+            others: membership
+                .nodes()
+                .filter(|(id, _)| id.node != own.id.node)
+                .map(address_of)
+                .collect(),
         }
     }
 
     /// Introduces this node to the one at `address`, and returns that node's introduction.
     ///
-    /// Returns `None` if it does not respond, or if it is not `node`. Any node is accepted if `node` is `None`.
-    pub(super) async fn introduce(&self, address: SocketAddr, node: Option<NodeId>) -> Option<Introduction> {
+    /// Returns `None` if it does not respond, or if it is not `node`. Any node is accepted if
+    /// `node` is `None`.
+    pub(super) async fn introduce(
+        &self,
+        address: SocketAddr,
+        node: Option<NodeId>,
+    ) -> Option<Introduction> {
         let other = self.exchange_introductions(address, node).await?;
 
-        // If the other node knows this one under a different address, this node has moved or runs twice. Contact that
-        // address to detect a second process.
+        // If the other node knows this one under a different address, this node has moved or runs
+        // twice. Contact that address to detect a second process.
         let own_node = self.local.member().node;
         if let Some(&known_address) = other.others.get(&own_node)
             && known_address != self.local.address
@@ -299,11 +350,21 @@ impl Introductions {
     }
 
     /// Sends one introduction, and processes the response. Returns `None` if the call fails.
-    async fn exchange_introductions(&self, address: SocketAddr, node: Option<NodeId>) -> Option<Introduction> {
+    async fn exchange_introductions(
+        &self,
+        address: SocketAddr,
+        node: Option<NodeId>,
+    ) -> Option<Introduction> {
         let to = Destination { address, role: Role::Metadata, node };
         let request = Introduce(self.introduction());
         let deadline = Instant::now() + INTRODUCTION_WAIT;
-        let other = self.local.network.peers.call(&to, ConnectionClass::Control, &request, deadline).await.ok()?;
+        let other = self
+            .local
+            .network
+            .peers
+            .call(&to, ConnectionClass::Control, &request, deadline)
+            .await
+            .ok()?;
 
         let Introduce(mut own) = request;
         own.diverges = self.diverges_from(&own, &other).await;
@@ -332,7 +393,11 @@ pub(super) async fn find_running(
 }
 
 /// Waits until a node at one of `addresses` leads with a quorum. Returns false on timeout.
-pub(super) async fn wait_for_leader(peers: &Peers, own: &Introduction, addresses: &[SocketAddr]) -> bool {
+pub(super) async fn wait_for_leader(
+    peers: &Peers,
+    own: &Introduction,
+    addresses: &[SocketAddr],
+) -> bool {
     let deadline = Instant::now() + LEADER_WAIT;
     while Instant::now() < deadline {
         for address in addresses {

@@ -1,7 +1,8 @@
-//! This process as a Raft member: publishes its state, tracks whether it takes part, and replaces an outdated log.
+//! This process as a Raft member: publishes its state, tracks whether it takes part, and replaces
+//! an outdated log.
 //!
-//! [`participation`](super::participation) decides when a member may take part. All other parts of the engine build on
-//! this module.
+//! [`participation`](super::participation) decides when a member may take part. All other parts of
+//! the engine build on this module.
 
 use super::clock::ClusterClock;
 use super::codec::{LogIdForm, VoteForm};
@@ -74,7 +75,8 @@ impl LocalMember {
         let metrics = own.raft.metrics().borrow_watched().clone();
 
         // A member with peers must first ask them whether its log is outdated.
-        let is_alone = metrics.membership_config.nodes().all(|(_, member)| member.address == address);
+        let is_alone =
+            metrics.membership_config.nodes().all(|(_, member)| member.address == address);
         let participation = if is_alone { Participation::Active } else { Participation::Starting };
         let state = RaftState::new(&metrics, network.machine.summary().borrow().clone(), None);
 
@@ -106,7 +108,8 @@ impl LocalMember {
         let participation = self.participation.subscribe();
         let metrics = own.raft.metrics();
         let server = own.raft.server_metrics();
-        let state_task = watch_raft(metrics, server, machine, clock, participation.clone(), self.states.clone());
+        let state_task =
+            watch_raft(metrics, server, machine, clock, participation.clone(), self.states.clone());
 
         let election_task = self.elections.clone().run(
             own,
@@ -193,7 +196,9 @@ impl LocalMember {
     pub(super) async fn look_up(&self, lookup: Lookup) -> Result<QueryOutput, Refusal> {
         let cached_result = lookup(&self.network.machine.view().cached());
         match cached_result {
-            Err(MetadataError::State(_)) => self.run_query(Box::new(move |view| lookup(view))).await,
+            Err(MetadataError::State(_)) => {
+                self.run_query(Box::new(move |view| lookup(view))).await
+            }
             result => result.map_err(refusal_of),
         }
     }
@@ -202,7 +207,12 @@ impl LocalMember {
     pub(super) fn run_query(&self, query: Query) -> Reading<'_> {
         Box::pin(async move {
             let view = self.network.machine.view();
-            let result = self.network.scope.blocking(move || query(&view)).await.map_err(|_| Refusal::Stopping)?;
+            let result = self
+                .network
+                .scope
+                .blocking(move || query(&view))
+                .await
+                .map_err(|_| Refusal::Stopping)?;
             result.map_err(refusal_of)
         })
     }
@@ -216,9 +226,10 @@ impl LocalMember {
     pub(super) fn replication(&self) -> ReplicationView {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
-        let (Some(replication), Some(heartbeats)) = (&metrics.replication, &metrics.heartbeat) else {
-            // This node is not the leader. Return an index that no member reaches, so that none counts as caught up if this
-            // node is elected before the next check.
+        let (Some(replication), Some(heartbeats)) = (&metrics.replication, &metrics.heartbeat)
+        else {
+            // This node is not the leader. Return an index that no member reaches, so that none
+            // counts as caught up if this node is elected before the next check.
             return ReplicationView { members: Vec::new(), last_index: u64::MAX };
         };
 
@@ -243,12 +254,21 @@ impl LocalMember {
     /// Returns the voters of the committed membership.
     pub(super) fn voters(&self) -> BTreeSet<NodeId> {
         let metrics = self.raft().metrics();
-        metrics.borrow_watched().committed_membership_config.voter_ids().map(|voter| voter.node).collect()
+        metrics
+            .borrow_watched()
+            .committed_membership_config
+            .voter_ids()
+            .map(|voter| voter.node)
+            .collect()
     }
 
     /// Returns the fault that keeps this node out of Raft and needs an operator, if any.
     pub(super) fn own_fault(&self) -> Option<MemberFault> {
-        self.participation().fault().or(self.own().log.is_overdue().then_some(MemberFault::DiskHangs))
+        self.participation().fault().or(self
+            .own()
+            .log
+            .is_overdue()
+            .then_some(MemberFault::DiskHangs))
     }
 
     pub(super) fn participation(&self) -> Participation {
@@ -268,7 +288,8 @@ impl LocalMember {
 
     /// Admits a request for the member `to`, and returns the instance that serves it.
     ///
-    /// Waits while this process is starting. Refuses the request if this process is another member, or is not active.
+    /// Waits while this process is starting. Refuses the request if this process is another member,
+    /// or is not active.
     pub(super) async fn admit(&self, to: MemberId) -> Result<OwnMember, Refusal> {
         if self.participation() == Participation::Starting {
             let mut changes = self.participation.subscribe();
@@ -331,14 +352,22 @@ impl LocalMember {
             self.mark_conflicting();
         }
 
-        if self.participation() == Participation::Active { Ok(()) } else { Err(Refusal::Unavailable) }
+        if self.participation() == Participation::Active {
+            Ok(())
+        } else {
+            Err(Refusal::Unavailable)
+        }
     }
 
     /// Withdraws from Raft, so that the leader cannot overwrite committed entries that it lacks.
     pub(super) fn mark_conflicting(&self) {
         let from = [Participation::Starting, Participation::Active, Participation::DiskHangs];
         if self.change_participation(&from, Participation::Conflicting) {
-            tracing::error!("{} {}", NodeName::metadata(self.member().node), MemberFault::HasLostEntries);
+            tracing::error!(
+                "{} {}",
+                NodeName::metadata(self.member().node),
+                MemberFault::HasLostEntries
+            );
         }
     }
 
@@ -358,8 +387,8 @@ impl LocalMember {
 
     /// Rolls the state back to a snapshot, and restarts openraft to apply the log from there.
     ///
-    /// This node must already have applied the snapshot's last entry. The member id stays the same. The state is left
-    /// unchanged if the log may be purged beyond that entry.
+    /// This node must already have applied the snapshot's last entry. The member id stays the same.
+    /// The state is left unchanged if the log may be purged beyond that entry.
     pub(super) async fn replace_state(&self, snapshot: SnapshotFile) -> Result<(), RaftOpenError> {
         let _replacing = self.replacing.lock().await;
         let machine = &self.network.machine;
@@ -368,7 +397,14 @@ impl LocalMember {
         machine.roll_back_to(snapshot).await.map_err(RaftOpenError::Storage)?;
 
         let (applied, _) = machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
-        let log = LogStore::open(&self.network.scope, old.id.node, self.disk.clone(), old.id.log, applied).await?;
+        let log = LogStore::open(
+            &self.network.scope,
+            old.id.node,
+            self.disk.clone(),
+            old.id.log,
+            applied,
+        )
+        .await?;
         self.watch(OwnMember::start(self.config.clone(), self.network.clone(), log).await?);
 
         Ok(())
@@ -379,10 +415,12 @@ impl LocalMember {
         let _replacing = self.replacing.lock().await;
         let old = self.stop_raft().await;
 
-        let (applied, _) = self.network.machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
+        let (applied, _) =
+            self.network.machine.clone().applied_state().await.map_err(RaftOpenError::Storage)?;
         let disk = self.disk.clone();
         let log_number = self.entropy.number();
-        let log = LogStore::replace(&self.network.scope, old.id.node, disk, log_number, applied).await?;
+        let log =
+            LogStore::replace(&self.network.scope, old.id.node, disk, log_number, applied).await?;
         self.watch(OwnMember::start(self.config.clone(), self.network.clone(), log).await?);
 
         self.change_participation(&[Participation::Outdated], Participation::Active);
@@ -395,7 +433,8 @@ pub(super) fn refusal(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>
     match error {
         RaftError::Fatal(_) => Refusal::Stopping,
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => not_leader(forward),
-        // Let the caller retry. The command may have been applied, or another membership change may be in progress.
+        // Let the caller retry. The command may have been applied, or another membership change may
+        // be in progress.
         RaftError::APIError(_) => Refusal::Unavailable,
     }
 }
@@ -403,7 +442,9 @@ pub(super) fn refusal(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>
 /// Converts openraft's redirect to a refusal that names the leader, if known.
 pub(super) fn not_leader(forward: &ForwardToLeader<TypeConfig>) -> Refusal {
     let leader = forward.leader_id.zip(forward.leader_node);
-    Refusal::NotLeader { leader: leader.map(|(id, member)| NodeAddress { node: id.node, address: member.address }) }
+    Refusal::NotLeader {
+        leader: leader.map(|(id, member)| NodeAddress { node: id.node, address: member.address }),
+    }
 }
 
 /// Converts a query's error to a refusal, and logs failures of the state.

@@ -1,14 +1,15 @@
 //! The Raft log: its entries, the vote, and how far the log is purged and committed.
 //!
-//! All writes run on one worker thread, the log's *worker*. While one group of writes is made durable, new writes collect
-//! in a queue. The next job takes them from the queue, writes them as one group with one flush, and then reports their
-//! completion in order.
+//! All writes run on one worker thread, the log's *worker*. While one group of writes is made
+//! durable, new writes collect in a queue. The next job takes them from the queue, writes them as
+//! one group with one flush, and then reports their completion in order.
 //!
-//! The newest entries, and all that are not durable yet, stay in memory ([`tail`](self::tail)). Raft may read an entry
-//! before it is durable, and followers and the state machine seldom need the disk.
+//! The newest entries, and all that are not durable yet, stay in memory ([`tail`](self::tail)).
+//! Raft may read an entry before it is durable, and followers and the state machine seldom need the
+//! disk.
 //!
-//! The module [`segments`](self::segments) describes the files, and [`recovery`](self::recovery) describes how they are
-//! opened.
+//! The module [`segments`](self::segments) describes the files, and [`recovery`](self::recovery)
+//! describes how they are opened.
 
 mod group;
 mod queue;
@@ -93,8 +94,8 @@ struct QueuedState {
 impl LogStore {
     /// Opens the Raft log of `node`, or creates one if there is none.
     ///
-    /// `log_number` is a random number that identifies a new log. `applied` is the node's last applied entry. If the
-    /// node has applied any entry, a missing log is an error.
+    /// `log_number` is a random number that identifies a new log. `applied` is the node's last
+    /// applied entry. If the node has applied any entry, a missing log is an error.
     pub(super) async fn open(
         scope: &Scope,
         node: NodeId,
@@ -102,11 +103,15 @@ impl LogStore {
         log_number: u64,
         applied: Option<LogId>,
     ) -> Result<LogStore, LogOpenError> {
-        LogStore::start(scope, applied, move || match Segments::open(disk.clone(), SEGMENT_BYTES)? {
-            Some(segments) if segments.head.node != node => Err(LogOpenError::OtherNode(segments.head.node)),
-            Some(segments) => Ok(segments),
-            None if applied.is_some() => Err(LogOpenError::Damaged),
-            None => Ok(Segments::create(disk, log_number, node, SEGMENT_BYTES)?),
+        LogStore::start(scope, applied, move || {
+            match Segments::open(disk.clone(), SEGMENT_BYTES)? {
+                Some(segments) if segments.head.node != node => {
+                    Err(LogOpenError::OtherNode(segments.head.node))
+                }
+                Some(segments) => Ok(segments),
+                None if applied.is_some() => Err(LogOpenError::Damaged),
+                None => Ok(Segments::create(disk, log_number, node, SEGMENT_BYTES)?),
+            }
         })
         .await
     }
@@ -121,7 +126,10 @@ impl LogStore {
     ) -> Result<LogStore, LogOpenError> {
         LogStore::start(scope, applied, move || {
             let old_directory = set_aside(&*disk)?;
-            tracing::warn!("the previous Raft log is kept in {old_directory}; this node continues with a new one");
+            tracing::warn!(
+                "the previous Raft log is kept in {old_directory}; this node continues with a new \
+                 one"
+            );
             Ok(Segments::create(disk, log_number, node, SEGMENT_BYTES)?)
         })
         .await
@@ -150,7 +158,15 @@ impl LogStore {
         let index = segments.index.clone();
         let segments = Mutex::new(segments);
         let state = Mutex::new(state);
-        Ok(LogStore(Arc::new(Shared { member, scope: scope.clone(), worker, segments, index, state, applied })))
+        Ok(LogStore(Arc::new(Shared {
+            member,
+            scope: scope.clone(),
+            worker,
+            segments,
+            index,
+            state,
+            applied,
+        })))
     }
 
     /// Returns the member that the log belongs to.
@@ -170,8 +186,12 @@ impl LogStore {
 
     /// Queues a change, and waits until it is durable.
     ///
-    /// `prepare` updates the queued state and returns the change, or `None` if there is nothing to write.
-    async fn write(&self, prepare: impl FnOnce(&mut QueuedState) -> Option<Change>) -> io::Result<()> {
+    /// `prepare` updates the queued state and returns the change, or `None` if there is nothing to
+    /// write.
+    async fn write(
+        &self,
+        prepare: impl FnOnce(&mut QueuedState) -> Option<Change>,
+    ) -> io::Result<()> {
         let (sender, completion) = TypeConfig::oneshot();
         {
             let mut state = self.0.state();
@@ -191,7 +211,8 @@ fn set_aside(disk: &dyn Disk) -> io::Result<String> {
         names => names?,
     };
 
-    let old_logs = disk.list(super::DIRECTORY)?.iter().filter(|name| name.starts_with("old-log-")).count();
+    let old_logs =
+        disk.list(super::DIRECTORY)?.iter().filter(|name| name.starts_with("old-log-")).count();
     let directory = format!("{}/old-log-{}", super::DIRECTORY, old_logs + 1);
     disk.create_directory(&directory)?;
     disk.sync_directory(super::DIRECTORY)?;
@@ -225,7 +246,11 @@ impl WeakLog {
         let shared = self.0.upgrade()?;
         let state = shared.state();
         let committed = state.committed.max(state.purged).max(shared.applied).map(Into::into);
-        Some(LogExtent { vote: state.vote.map(Into::into), last: state.last.map(Into::into), committed })
+        Some(LogExtent {
+            vote: state.vote.map(Into::into),
+            last: state.last.map(Into::into),
+            committed,
+        })
     }
 
     /// Returns true if the running flush takes so long that the disk probably hangs.
@@ -341,7 +366,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.0.state().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        callback: IOFlushed<TypeConfig>,
+    ) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = LogEntry> + openraft::OptionalSend,
         I::IntoIter: openraft::OptionalSend,
@@ -351,7 +380,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let bytes = read::encode_entry(&entry);
             (entry, bytes)
         };
-        let encoded_entries: Vec<(LogEntry, Vec<u8>)> = entries.into_iter().map(with_bytes).collect();
+        let encoded_entries: Vec<(LogEntry, Vec<u8>)> =
+            entries.into_iter().map(with_bytes).collect();
 
         {
             let mut state = self.0.state();
@@ -373,15 +403,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     /// Removes the entries after `after`, but refuses to remove committed entries.
     ///
-    /// Committed entries differ from the leader's only if this node belongs to another history of the cluster. Replacing
-    /// them would leave its state permanently wrong.
+    /// Committed entries differ from the leader's only if this node belongs to another history of
+    /// the cluster. Replacing them would leave its state permanently wrong.
     async fn truncate_after(&mut self, after: Option<LogId>) -> Result<(), io::Error> {
         let committed = self.0.state().committed.max(self.0.applied);
         if after < committed {
             tracing::error!(
                 entry = committed.map(|committed| committed.index),
-                "the leader's log contradicts entries that this node has applied; keep its data directory, which may \
-                 have the only copy of them"
+                "the leader's log contradicts entries that this node has applied; keep its data \
+                 directory, which may have the only copy of them"
             );
             return Err(io::Error::other("refused to remove committed entries from the Raft log"));
         }
@@ -401,8 +431,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     /// Queues the removal of all entries up to and including `upto`.
     ///
-    /// Does not wait for the disk, because Raft cannot send heartbeats meanwhile. After a power failure, the log may
-    /// still contain the purged entries.
+    /// Does not wait for the disk, because Raft cannot send heartbeats meanwhile. After a power
+    /// failure, the log may still contain the purged entries.
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
         {
             let mut state = self.0.state();

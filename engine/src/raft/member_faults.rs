@@ -1,7 +1,7 @@
 //! Detects why a member does not replicate, so that the leader can report it.
 //!
-//! A faulty member may still answer heartbeats. The leader therefore also checks that each member's durable log grows,
-//! and stores the faults that nodes report in their introductions.
+//! A faulty member may still answer heartbeats. The leader therefore also checks that each member's
+//! durable log grows, and stores the faults that nodes report in their introductions.
 
 use super::member_view::MemberView;
 use super::participation::Participation;
@@ -37,9 +37,11 @@ struct MemberReport {
 impl MemberReport {
     /// Returns true if the report has not expired.
     ///
-    /// A reported conflict never expires, because the leader still lacks the entries after the reporting node stops.
+    /// A reported conflict never expires, because the leader still lacks the entries after the
+    /// reporting node stops.
     fn is_valid(&self) -> bool {
-        self.received_at.elapsed() < REPORT_VALID || self.participation == Participation::Conflicting
+        self.received_at.elapsed() < REPORT_VALID
+            || self.participation == Participation::Conflicting
     }
 }
 
@@ -54,7 +56,10 @@ impl MemberReports {
 
         // Ignore a starting process, which does not know its faults yet.
         if participation != Participation::Starting {
-            reports.insert(member, MemberReport { address, participation, position, received_at: Instant::now() });
+            reports.insert(
+                member,
+                MemberReport { address, participation, position, received_at: Instant::now() },
+            );
         }
     }
 
@@ -66,14 +71,20 @@ impl MemberReports {
     /// Returns the nodes that hold committed entries which a leader lacked, and their positions.
     pub(super) fn conflicting(&self) -> Vec<(NodeId, LogPosition)> {
         let reports = self.0.lock();
-        let conflicts = reports.iter().filter(|(_, report)| report.participation == Participation::Conflicting);
+        let conflicts =
+            reports.iter().filter(|(_, report)| report.participation == Participation::Conflicting);
         conflicts.filter_map(|(member, report)| Some((member.node, report.position?))).collect()
     }
 
     /// Returns the address of an extra process that runs as `node` but is not a member.
-    pub(super) fn second_process(&self, node: NodeId, members: &[MemberView]) -> Option<SocketAddr> {
-        let is_member =
-            |id: &MemberId, address| members.iter().any(|member| member.id == *id || member.address == address);
+    pub(super) fn second_process(
+        &self,
+        node: NodeId,
+        members: &[MemberView],
+    ) -> Option<SocketAddr> {
+        let is_member = |id: &MemberId, address| {
+            members.iter().any(|member| member.id == *id || member.address == address)
+        };
 
         let reports = self.0.lock();
         reports
@@ -104,7 +115,9 @@ impl MemberStalls {
         let mut stalls = self.0.lock();
         let previous_stalls = std::mem::take(&mut *stalls);
 
-        for member in members.iter().filter(|member| member.responds && member.matched < Some(last_index)) {
+        for member in
+            members.iter().filter(|member| member.responds && member.matched < Some(last_index))
+        {
             let checks = match previous_stalls.get(&member.id) {
                 Some(stall) if stall.matched == member.matched => stall.checks.saturating_add(1),
                 _ => 0,
@@ -116,7 +129,9 @@ impl MemberStalls {
     /// Returns true if the member is stalled.
     pub(super) fn contains(&self, member: &MemberView) -> bool {
         let stalls = self.0.lock();
-        stalls.get(&member.id).is_some_and(|stall| stall.checks >= STALLED_CHECKS && stall.matched == member.matched)
+        stalls
+            .get(&member.id)
+            .is_some_and(|stall| stall.checks >= STALLED_CHECKS && stall.matched == member.matched)
     }
 }
 

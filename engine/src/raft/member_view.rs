@@ -9,8 +9,8 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time without a message after which a member or a leader counts as silent.
 ///
-/// The leader then checks whether the member's node has a new log or address. A node whose leader is silent announces
-/// its own address to the others.
+/// The leader then checks whether the member's node has a new log or address. A node whose leader
+/// is silent announces its own address to the others.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// The progress of replication at one moment, as the leader sees it.

@@ -1,14 +1,15 @@
 //! Keeps the members of the metadata cluster up to date with the nodes that exist.
 //!
-//! A metadata node whose disk was replaced returns with an empty log, which makes it another member (see [`MemberId`]).
-//! The leader finds the new member, adds it without a vote, and replaces the lost member once the new one has caught up.
-//! The other voters decide this like any other change, so nothing changes without a majority of them.
+//! A metadata node whose disk was replaced returns with an empty log, which makes it another member
+//! (see [`MemberId`]). The leader finds the new member, adds it without a vote, and replaces the
+//! lost member once the new one has caught up. The other voters decide this like any other change,
+//! so nothing changes without a majority of them.
 //!
-//! A node that moved to another address introduces itself to the others, which then use the new address. The leader also
-//! stores the address in the list of members.
+//! A node that moved to another address introduces itself to the others, which then use the new
+//! address. The leader also stores the address in the list of members.
 //!
-//! A member whose disk hangs withdraws from Raft until the disk responds. If it is the leader, it hands over first.
-//! Otherwise the cluster would look healthy although one member stores nothing.
+//! A member whose disk hangs withdraws from Raft until the disk responds. If it is the leader, it
+//! hands over first. Otherwise the cluster would look healthy although one member stores nothing.
 
 use super::RaftFailure;
 use super::introductions::Introductions;
@@ -52,7 +53,8 @@ enum MemberStep {
     Ask(MemberId),
     /// Give a vote to a member that has caught up.
     ///
-    /// Each log of a node is a separate member, so this also removes the members for the node's lost logs.
+    /// Each log of a node is a separate member, so this also removes the members for the node's
+    /// lost logs.
     GiveVote(MemberId),
     /// Remove a silent non-voter whose node responds as another member, with a different log.
     Remove(MemberId),
@@ -62,8 +64,8 @@ enum MemberStep {
 
 /// Plans the next step for each member that needs one.
 ///
-/// A member has caught up once it has the entry at `last_index`. `reported_address` returns the address in a member's
-/// latest introduction.
+/// A member has caught up once it has the entry at `last_index`. `reported_address` returns the
+/// address in a member's latest introduction.
 fn plan_steps(
     members: &[MemberView],
     last_index: u64,
@@ -75,8 +77,9 @@ fn plan_steps(
         let has_caught_up = member.matched.is_some_and(|matched| matched >= last_index);
 
         if !member.responds {
-            let is_replaced =
-                members.iter().any(|other| other.id.node == member.id.node && other.id != member.id && other.responds);
+            let is_replaced = members.iter().any(|other| {
+                other.id.node == member.id.node && other.id != member.id && other.responds
+            });
             steps.push(if !member.votes && is_replaced {
                 MemberStep::Remove(member.id)
             } else {
@@ -111,7 +114,8 @@ impl MemberUpdater {
 
     /// Implements [`RaftHandle::watch_members`](super::RaftHandle::watch_members).
     pub(super) async fn watch_members(&self) -> Infallible {
-        let rebuilder = StateRebuilder { local: self.local.clone(), introductions: self.introductions.clone() };
+        let rebuilder =
+            StateRebuilder { local: self.local.clone(), introductions: self.introductions.clone() };
         let machine = &self.local.network.machine;
 
         tokio::select! {
@@ -126,8 +130,11 @@ impl MemberUpdater {
     /// Adds a metadata node to the cluster. It gets a vote when it has caught up.
     pub(super) async fn add_member(&self, node: NodeAddress) -> Result<(), Refusal> {
         self.writer.check_leadership()?;
-        let introduction =
-            self.introductions.introduce(node.address, Some(node.node)).await.ok_or(Refusal::NodeSilent)?;
+        let introduction = self
+            .introductions
+            .introduce(node.address, Some(node.node))
+            .await
+            .ok_or(Refusal::NodeSilent)?;
         self.add_without_vote(&introduction).await
     }
 
@@ -139,7 +146,8 @@ impl MemberUpdater {
     ) -> Result<(), Refusal> {
         self.writer.check_leadership()?;
 
-        // Wait until a majority of the remaining voters responds. A newly elected leader may not have heard from them yet.
+        // Wait until a majority of the remaining voters responds. A newly elected leader may not
+        // have heard from them yet.
         let deadline = Instant::now() + Duration::from_millis(METADATA_ATTEMPT_MS / 2);
         let (node_members, other_voters) = loop {
             let members = self.local.members();
@@ -147,7 +155,8 @@ impl MemberUpdater {
                 members.into_iter().partition(|member| member.id.node == node);
             other_voters.retain(|member| member.votes);
 
-            let responding = other_voters.iter().filter(|member| member.responds && member.has_log).count();
+            let responding =
+                other_voters.iter().filter(|member| member.responds && member.has_log).count();
             let needed = other_voters.len() / 2 + 1;
             if responding >= needed {
                 break (node_members, other_voters);
@@ -155,16 +164,28 @@ impl MemberUpdater {
 
             if Instant::now() >= deadline {
                 let count = |number| u32::try_from(number).unwrap_or(u32::MAX);
-                return Err(Refusal::MajorityNeeded { responding: count(responding), needed: count(needed) });
+                return Err(Refusal::MajorityNeeded {
+                    responding: count(responding),
+                    needed: count(needed),
+                });
             }
             sleep(MAJORITY_POLL).await;
         };
 
-        // The leader cannot remove itself. Hand over to the most up-to-date voter, and let the client retry there.
+        // The leader cannot remove itself. Hand over to the most up-to-date voter, and let the
+        // client retry there.
         if node == self.local.member().node {
-            let successor = other_voters.iter().filter(|member| member.responds).max_by_key(|member| member.matched);
+            let successor = other_voters
+                .iter()
+                .filter(|member| member.responds)
+                .max_by_key(|member| member.matched);
             if let Some(successor) = successor {
-                self.local.raft().trigger().transfer_leader(successor.id).await.map_err(|_| Refusal::Stopping)?;
+                self.local
+                    .raft()
+                    .trigger()
+                    .transfer_leader(successor.id)
+                    .await
+                    .map_err(|_| Refusal::Stopping)?;
             }
             return Err(Refusal::NotLeader { leader: None });
         }
@@ -172,8 +193,11 @@ impl MemberUpdater {
         prepare.await?;
 
         // A node has several members while it replaces a lost log. Remove them all.
-        let (voters, learners): (Vec<_>, Vec<_>) = node_members.into_iter().partition(|member| member.votes);
-        let ids = |members: Vec<MemberView>| -> BTreeSet<MemberId> { members.iter().map(|member| member.id).collect() };
+        let (voters, learners): (Vec<_>, Vec<_>) =
+            node_members.into_iter().partition(|member| member.votes);
+        let ids = |members: Vec<MemberView>| -> BTreeSet<MemberId> {
+            members.iter().map(|member| member.id).collect()
+        };
         if !learners.is_empty() {
             self.change_members(ChangeMembers::RemoveNodes(ids(learners))).await?;
         }
@@ -188,14 +212,15 @@ impl MemberUpdater {
     async fn update_members(&self) -> Infallible {
         self.introductions.finish_start().await;
         if !self.local.is_initialised() || self.has_moved() {
-            // Announce a new log or address at once, so that the leader stops counting on the vote of a lost log.
+            // Announce a new log or address at once, so that the leader stops counting on the vote
+            // of a lost log.
             self.introductions.introduce_to_all().await;
         }
 
         let mut round = 0_u64;
         loop {
-            // Read the log's end before sleeping, and use it as the target for catching up. Under load, a member always
-            // lacks the very newest entries.
+            // Read the log's end before sleeping, and use it as the target for catching up. Under
+            // load, a member always lacks the very newest entries.
             let last_index = self.local.replication().last_index;
             sleep(CHECK_INTERVAL).await;
 
@@ -215,7 +240,8 @@ impl MemberUpdater {
                 }
             }
 
-            // Announce this node while no leader contacts it. The leader may not know its address or its new log.
+            // Announce this node while no leader contacts it. The leader may not know its address
+            // or its new log.
             if !self.local.is_leader() && self.local.elections.silence() > SILENCE_MAX {
                 self.introductions.introduce_to_all().await;
             }
@@ -226,7 +252,9 @@ impl MemberUpdater {
     /// Returns true if this node's address differs from the one in the list of members.
     fn has_moved(&self) -> bool {
         let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
-        membership.get_node(&self.local.member()).is_some_and(|listed| listed.address != self.local.address)
+        membership
+            .get_node(&self.local.member())
+            .is_some_and(|listed| listed.address != self.local.address)
     }
 
     /// Adds the introduced node as a learner, unless it belongs to another cluster.
@@ -252,22 +280,29 @@ impl MemberUpdater {
         let mut was_overdue = false;
 
         loop {
-            let until_outdated =
-                async { changes.wait_for(|current| *current == Participation::Outdated).await.is_ok() };
+            let until_outdated = async {
+                changes.wait_for(|current| *current == Participation::Outdated).await.is_ok()
+            };
             if timeout(CHECK_INTERVAL, until_outdated).await.is_ok() {
                 if let Err(error) = self.local.replace_log().await {
                     tracing::error!(%error, "cannot continue with a new Raft log");
-                    self.local.states.send_modify(|state| state.running = Err(RaftFailure::Storage));
+                    self.local
+                        .states
+                        .send_modify(|state| state.running = Err(RaftFailure::Storage));
                     return std::future::pending().await;
                 }
                 self.introductions.introduce_to_all().await;
             }
 
-            // Require two overdue checks in a row. After a pause of this whole process, a healthy flush looks overdue too.
+            // Require two overdue checks in a row. After a pause of this whole process, a healthy
+            // flush looks overdue too.
             let is_overdue = self.local.own().log.is_overdue();
             if is_overdue && was_overdue {
                 self.step_aside().await;
-            } else if !is_overdue && self.local.change_participation(&[Participation::DiskHangs], Participation::Active)
+            } else if !is_overdue
+                && self
+                    .local
+                    .change_participation(&[Participation::DiskHangs], Participation::Active)
             {
                 tracing::info!(name: "disk_hangs", "the disk responds again");
             }
@@ -280,20 +315,24 @@ impl MemberUpdater {
 
     /// Withdraws from Raft because this node's disk hangs.
     ///
-    /// A leader first hands over to a member that has stored more entries. If there is none, it stays the leader,
-    /// because it can still serve reads.
+    /// A leader first hands over to a member that has stored more entries. If there is none, it
+    /// stays the leader, because it can still serve reads.
     async fn step_aside(&self) {
         let own = self.local.own();
 
-        // Compare the terms too. While openraft waits to store a later term, it still reports this node as the leader.
+        // Compare the terms too. While openraft waits to store a later term, it still reports this
+        // node as the leader.
         if self.local.is_leader() && own.log.term() == Some(self.local.state().term) {
             let members = self.local.members();
-            let own_matched = members.iter().find(|member| member.id == own.id).and_then(|member| member.matched);
-            let candidates =
-                members.iter().filter(|member| member.votes && member.responds && member.matched > own_matched);
+            let own_matched =
+                members.iter().find(|member| member.id == own.id).and_then(|member| member.matched);
+            let candidates = members
+                .iter()
+                .filter(|member| member.votes && member.responds && member.matched > own_matched);
             let Some(successor) = candidates.max_by_key(|member| member.matched) else { return };
 
-            // Ignore a failed transfer. This node stops sending heartbeats, so an election follows anyway.
+            // Ignore a failed transfer. This node stops sending heartbeats, so an election follows
+            // anyway.
             let _ = own.raft.trigger().transfer_leader(successor.id).await;
         }
 
@@ -308,8 +347,8 @@ impl MemberUpdater {
     /// Returns each metadata node's replication progress. Empty unless this node is the leader.
     pub(super) fn member_progress(&self) -> BTreeMap<NodeId, MemberProgress> {
         let mut members = if self.local.is_leader() { self.local.members() } else { Vec::new() };
-        // A node that lost its log has two members until the new one has caught up. Sort the new one, which has no vote,
-        // last, so that it overwrites the old one in the map.
+        // A node that lost its log has two members until the new one has caught up. Sort the new
+        // one, which has no vote, last, so that it overwrites the old one in the map.
         members.sort_by_key(|member| !member.votes);
 
         let progress = |member: &MemberView| MemberProgress {
@@ -324,10 +363,12 @@ impl MemberUpdater {
 
     /// Marks the metadata as outdated if another member has changes that this leader lacks.
     ///
-    /// Continuing would create two histories with acknowledged files, and a recovery can keep only one.
+    /// Continuing would create two histories with acknowledged files, and a recovery can keep only
+    /// one.
     async fn confirm_conflicting_members(&self) {
         for (node, position) in self.introductions.reports.conflicting() {
-            // Ignore refusals: permanent ones are already logged, and the next check retries temporary ones.
+            // Ignore refusals: permanent ones are already logged, and the next check retries
+            // temporary ones.
             let _ = self.writer.confirm_position(NodeName::metadata(node), position).await;
         }
     }
@@ -347,7 +388,10 @@ impl MemberUpdater {
             return Some(MemberFault::Stalled);
         }
 
-        self.introductions.reports.second_process(member.id.node, members).map(MemberFault::RunsTwice)
+        self.introductions
+            .reports
+            .second_process(member.id.node, members)
+            .map(MemberFault::RunsTwice)
     }
 
     /// Plans the leader's next steps. `last_index` is the log's end at the previous check.
@@ -358,7 +402,8 @@ impl MemberUpdater {
             (metrics.membership_config.clone(), metrics.committed_membership_config.clone())
         };
 
-        // Make one change at a time: the previous one must be committed, and its joint consensus must be over.
+        // Make one change at a time: the previous one must be committed, and its joint consensus
+        // must be over.
         if !self.local.is_leader() || membership.log_id() != committed_membership.log_id() {
             return Vec::new();
         }
@@ -381,10 +426,14 @@ impl MemberUpdater {
         let membership = self.local.raft().metrics().borrow_watched().membership_config.clone();
         match step {
             // An empty change makes openraft leave the joint consensus.
-            MemberStep::Complete => self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await?,
+            MemberStep::Complete => {
+                self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await?
+            }
             MemberStep::Ask(id) => {
                 let Some(member) = membership.get_node(&id).copied() else { return Ok(()) };
-                let Some(introduction) = self.introductions.find(id, member.address).await else { return Ok(()) };
+                let Some(introduction) = self.introductions.find(id, member.address).await else {
+                    return Ok(());
+                };
 
                 if membership.get_node(&introduction.member).is_none() {
                     self.add_without_vote(&introduction).await?;
@@ -396,15 +445,27 @@ impl MemberUpdater {
                 }
             }
             MemberStep::GiveVote(id) => {
-                let old_voters = membership.voter_ids().filter(|voter| voter.node == id.node && *voter != id).collect();
+                let old_voters = membership
+                    .voter_ids()
+                    .filter(|voter| voter.node == id.node && *voter != id)
+                    .collect();
                 let promotion = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
-                self.change_members(ChangeMembers::Batch(vec![promotion, ChangeMembers::RemoveVoters(old_voters)]))
-                    .await?;
+                self.change_members(ChangeMembers::Batch(vec![
+                    promotion,
+                    ChangeMembers::RemoveVoters(old_voters),
+                ]))
+                .await?;
                 tracing::info!(name: "member_change", "{} has caught up and has a vote", NodeName::metadata(id.node));
             }
-            MemberStep::Remove(id) => self.change_members(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await?,
+            MemberStep::Remove(id) => {
+                self.change_members(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await?
+            }
             MemberStep::Move(id, address) => {
-                self.change_members(ChangeMembers::SetNodes(BTreeMap::from([(id, Member { address })]))).await?;
+                self.change_members(ChangeMembers::SetNodes(BTreeMap::from([(
+                    id,
+                    Member { address },
+                )])))
+                .await?;
                 tracing::info!(name: "member_change", %address, "{} has a new address", NodeName::metadata(id.node));
             }
         }
@@ -463,7 +524,10 @@ mod tests {
         let moved = |_| Some(address(9));
 
         assert_eq!(plan_steps(&[silent], LAST, moved), [MemberStep::Ask(silent.id)]);
-        assert_eq!(plan_steps(&[member(2, 20)], LAST, moved), [MemberStep::Move(silent.id, address(9))]);
+        assert_eq!(
+            plan_steps(&[member(2, 20)], LAST, moved),
+            [MemberStep::Move(silent.id, address(9))]
+        );
         assert_eq!(plan_steps(&[member(9, 90)], LAST, moved), []);
     }
 }

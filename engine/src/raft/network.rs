@@ -1,9 +1,9 @@
-//! Requests to the other metadata nodes. Votes and heartbeats are single calls. Log entries use one pipelined stream
-//! for each node. Snapshots are sent on a separate connection for bulk data.
+//! Requests to the other metadata nodes. Votes and heartbeats are single calls. Log entries use one
+//! pipelined stream for each node. Snapshots are sent on a separate connection for bulk data.
 //!
-//! Heartbeats are separate from entries, so that a large batch of entries does not delay them. The response to entries
-//! waits for the receiver's disk, which may take long under load. Its time limit is therefore that of the stream, not
-//! the heartbeat interval that openraft suggests.
+//! Heartbeats are separate from entries, so that a large batch of entries does not delay them. The
+//! response to entries waits for the receiver's disk, which may take long under load. Its time
+//! limit is therefore that of the stream, not the heartbeat interval that openraft suggests.
 
 mod stream;
 
@@ -11,7 +11,9 @@ use super::addresses::MemberAddresses;
 use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
 use super::types::{LogId, Member, MemberId, TypeConfig, Vote};
-use super::wire::{Append, AskPreVote, AskVote, InstallSnapshot, StreamAppends, TransferLeadership};
+use super::wire::{
+    Append, AskPreVote, AskVote, InstallSnapshot, StreamAppends, TransferLeadership,
+};
 use dfs_core::id::Role;
 use dfs_core::wire::Request;
 use dfs_transport::exchange::{CallError, Exchange};
@@ -25,8 +27,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, WatchReceiverOf};
 use std::future::Future;
@@ -57,7 +59,8 @@ type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 
 impl RaftNetwork {
     fn client(&self, target: MemberId, member: &Member, heartbeat: bool) -> MemberClient {
-        let to = Destination { address: member.address, role: Role::Metadata, node: Some(target.node) };
+        let to =
+            Destination { address: member.address, role: Role::Metadata, node: Some(target.node) };
         MemberClient { network: self.clone(), to, member: target, heartbeat }
     }
 
@@ -72,7 +75,8 @@ impl RaftNetwork {
         let mut offset = 0;
         while offset < snapshot.length {
             let source = snapshot.clone();
-            let read_job = self.scope.blocking(move || source.read_frames(offset, SNAPSHOT_CHUNK_BYTES));
+            let read_job =
+                self.scope.blocking(move || source.read_frames(offset, SNAPSHOT_CHUNK_BYTES));
             let chunk = read_job.await.map_err(io::Error::from).flatten().map_err(|error| {
                 self.machine.suspect_snapshot(&error);
                 StreamingError::Network(NetworkError::new(&error))
@@ -126,7 +130,11 @@ pub(super) struct MemberClient {
 }
 
 impl MemberClient {
-    async fn call<R: Request>(&mut self, request: &R, wait: Duration) -> Result<R::Reply, RPCError<TypeConfig>> {
+    async fn call<R: Request>(
+        &mut self,
+        request: &R,
+        wait: Duration,
+    ) -> Result<R::Reply, RPCError<TypeConfig>> {
         let deadline = Instant::now() + wait;
         self.refresh_address();
 
@@ -151,7 +159,8 @@ impl MemberClient {
         snapshot: SnapshotFile,
         answer_wait: Duration,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let announcement = InstallSnapshot { to: self.member, vote: vote.into(), length: snapshot.length };
+        let announcement =
+            InstallSnapshot { to: self.member, vote: vote.into(), length: snapshot.length };
         let streaming_error = |error| StreamingError::from(rpc_error(&error));
 
         let deadline = Instant::now() + SNAPSHOT_STEP;
@@ -165,32 +174,40 @@ impl MemberClient {
         self.network.send_file(&snapshot, &mut exchange).await?;
 
         exchange.set_deadline(Instant::now() + answer_wait);
-        let answer: super::wire::SnapshotAnswer = exchange.receive_message().await.map_err(streaming_error)?;
+        let answer: super::wire::SnapshotAnswer =
+            exchange.receive_message().await.map_err(streaming_error)?;
         Ok(SnapshotResponse::new(answer.vote.into()))
     }
 }
 
 /// Converts a failed call to openraft's error type.
 ///
-/// openraft backs off before it retries an unreachable node, but retries at once after a network error.
+/// openraft backs off before it retries an unreachable node, but retries at once after a network
+/// error.
 fn rpc_error(error: &CallError) -> RPCError<TypeConfig> {
     match error {
-        CallError::Unreachable(_) | CallError::Refused(_) => RPCError::Unreachable(Unreachable::new(error)),
-        CallError::TimedOut | CallError::Broken | CallError::Rerouted => RPCError::Network(NetworkError::new(error)),
+        CallError::Unreachable(_) | CallError::Refused(_) => {
+            RPCError::Unreachable(Unreachable::new(error))
+        }
+        CallError::TimedOut | CallError::Broken | CallError::Rerouted => {
+            RPCError::Network(NetworkError::new(error))
+        }
     }
 }
 
 impl RaftNetworkV2<TypeConfig> for MemberClient {
     type SnapshotData = SnapshotFile;
 
-    /// Sends a heartbeat. Log entries are sent by `stream_append` instead, which does not copy them.
+    /// Sends a heartbeat. Log entries are sent by `stream_append` instead, which does not copy
+    /// them.
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         debug_assert!(request.entries.is_empty(), "entries go through the stream");
-        let answer = self.call(&Append::heartbeat(&request, self.member), option.soft_ttl()).await?;
+        let answer =
+            self.call(&Append::heartbeat(&request, self.member), option.soft_ttl()).await?;
         Ok(StreamAppendResult::<TypeConfig>::from(answer).into())
     }
 
@@ -200,10 +217,16 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>, RPCError<TypeConfig>>,
+        Result<
+            BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            RPCError<TypeConfig>,
+        >,
     >
     where
-        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + openraft::OptionalSend + Unpin + 'static,
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>>
+            + openraft::OptionalSend
+            + Unpin
+            + 'static,
     {
         if self.heartbeat {
             return stream_append_sequential(self, requests, option);
@@ -223,7 +246,8 @@ impl RaftNetworkV2<TypeConfig> for MemberClient {
 
     /// Asks the other node whether it would vote for this one.
     ///
-    /// This overrides openraft's default implementation, which counts an unreachable node as a vote.
+    /// This overrides openraft's default implementation, which counts an unreachable node as a
+    /// vote.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,

@@ -32,14 +32,15 @@ impl OwnMember {
         let metrics = network.metrics.clone();
 
         // openraft spawns its tasks in the scope of the running task.
-        let result = scope.enter(openraft::Raft::new(id, config, network, log, machine.clone())).await;
+        let result =
+            scope.enter(openraft::Raft::new(id, config, network, log, machine.clone())).await;
         let raft = result.map_err(|error| match machine.failure() {
             Some(failure) => RaftOpenError::State(failure),
             None => RaftOpenError::Start(Box::new(error)),
         })?;
 
-        // Send an empty request, because openraft's metrics are blank until it has served one. If this fails, openraft
-        // has stopped, which the engine notices next.
+        // Send an empty request, because openraft's metrics are blank until it has served one. If
+        // this fails, openraft has stopped, which the engine notices next.
         let _ = raft.with_raft_state(|_| ()).await;
         *metrics.lock() = Some(raft.metrics());
 

@@ -1,15 +1,19 @@
 //! Decides whether this process may take part in Raft with its log.
 //!
-//! Raft assumes that a member never forgets, and that only one process runs it. A data directory that was restored from
-//! a copy breaks both assumptions. The directory itself looks normal, so only the other nodes can reveal this:
+//! Raft assumes that a member never forgets, and that only one process runs it. A data directory
+//! that was restored from a copy breaks both assumptions. The directory itself looks normal, so
+//! only the other nodes can reveal this:
 //!
-//! - The leader names the last entry that the member has acknowledged. A log without it is an older copy.
-//! - Two processes with the same log find each other at the addresses that other nodes report. One keeps the log.
-//! - The leader's log contradicts an entry that is committed here. This means that an older copy voted before it was
-//!   detected, and this node may have the only copy of some entries.
+//! - The leader names the last entry that the member has acknowledged. A log without it is an older
+//!   copy.
+//! - Two processes with the same log find each other at the addresses that other nodes report. One
+//!   keeps the log.
+//! - The leader's log contradicts an entry that is committed here. This means that an older copy
+//!   voted before it was detected, and this node may have the only copy of some entries.
 //!
-//! In the first two cases the node continues with a new log, as a new member. In the third case it leaves its files
-//! unchanged, and the leader marks the metadata as outdated until an operator recovers it.
+//! In the first two cases the node continues with a new log, as a new member. In the third case it
+//! leaves its files unchanged, and the leader marks the metadata as outdated until an operator
+//! recovers it.
 
 use super::codec::{LogIdForm, VoteForm};
 use super::wire::Introduction;
@@ -62,13 +66,21 @@ pub(super) struct LogExtent {
 impl LogExtent {
     /// Returns true if this log lacks an entry that it acknowledged to the leader of `term`.
     ///
-    /// `applied` is the index of the last applied entry. It is ahead of the log just after a snapshot is installed.
-    pub(super) fn has_forgotten(&self, applied: Option<u64>, term: u64, acknowledged: LogIdForm) -> bool {
+    /// `applied` is the index of the last applied entry. It is ahead of the log just after a
+    /// snapshot is installed.
+    pub(super) fn has_forgotten(
+        &self,
+        applied: Option<u64>,
+        term: u64,
+        acknowledged: LogIdForm,
+    ) -> bool {
         match self.vote.map(|vote| vote.term) {
             // A later leader may have replaced the entry.
             Some(own_term) if own_term > term => false,
             Some(own_term) if own_term == term => {
-                let is_logged = self.last.is_some_and(|last| last >= acknowledged && last.index >= acknowledged.index);
+                let is_logged = self
+                    .last
+                    .is_some_and(|last| last >= acknowledged && last.index >= acknowledged.index);
                 !is_logged && applied < Some(acknowledged.index)
             }
             // The log has even forgotten this leader's term.
@@ -79,16 +91,25 @@ impl LogExtent {
     /// Returns true if a leader whose log contains `entries` must lack an entry committed here.
     ///
     /// openraft does not check this: it trusts that every leader has all committed entries.
-    pub(super) fn contradicts(&self, leader: VoteForm, mut entries: impl Iterator<Item = LogIdForm>) -> bool {
+    pub(super) fn contradicts(
+        &self,
+        leader: VoteForm,
+        mut entries: impl Iterator<Item = LogIdForm>,
+    ) -> bool {
         let Some(committed) = self.committed else { return false };
         match self.vote {
             // The leader is outdated, so Raft rejects it anyway.
             Some(own_vote) if own_vote.term > leader.term => false,
             // Two leaders were elected in the same term.
-            Some(own_vote) if own_vote.term == leader.term && own_vote.committed && own_vote.node != leader.node => {
+            Some(own_vote)
+                if own_vote.term == leader.term
+                    && own_vote.committed
+                    && own_vote.node != leader.node =>
+            {
                 true
             }
-            // Terms never decrease within a log. Look for an entry that is out of order with the committed one.
+            // Terms never decrease within a log. Look for an entry that is out of order with the
+            // committed one.
             _ => entries.any(|entry| {
                 (entry.index <= committed.index && entry.term > committed.term)
                     || (entry.index >= committed.index && entry.term < committed.term)
@@ -99,10 +120,15 @@ impl LogExtent {
 
 /// Returns true if this process must abandon its log to another one that runs with a copy.
 ///
-/// The process with the longer log wins, then the one that has finished starting, then the one with the lower address.
+/// The process with the longer log wins, then the one that has finished starting, then the one with
+/// the lower address.
 pub(super) fn yields_to(own: &Introduction, other: &Introduction) -> bool {
     let rank = |process: &Introduction| {
-        (process.log.last, process.participation != Participation::Starting, Reverse(process.address))
+        (
+            process.log.last,
+            process.participation != Participation::Starting,
+            Reverse(process.address),
+        )
     };
 
     let is_duplicate = own.member == other.member && own.address != other.address;
@@ -132,7 +158,10 @@ mod tests {
     fn a_log_that_lacks_an_acknowledged_entry_or_vote_has_forgotten() {
         assert!(!log().has_forgotten(Some(18), 3, id(3, 20)));
         assert!(log().has_forgotten(Some(18), 3, id(3, 21)));
-        assert!(log().has_forgotten(Some(18), 4, id(3, 20)), "it has stored the vote for this leader");
+        assert!(
+            log().has_forgotten(Some(18), 4, id(3, 20)),
+            "it has stored the vote for this leader"
+        );
         assert!(!log().has_forgotten(Some(18), 2, id(2, 30)), "the leader is outdated");
         assert!(!log().has_forgotten(Some(30), 3, id(3, 30)), "a snapshot has the entry");
     }
@@ -141,8 +170,16 @@ mod tests {
     fn a_leader_without_a_committed_entry_contradicts_the_log() {
         let contradicts = |leader, entry| log().contradicts(leader, [entry].into_iter());
 
-        assert!([id(2, 17), id(3, 18), id(4, 19)].into_iter().all(|entry| !contradicts(leader(4, 2), entry)));
-        assert!([id(4, 12), id(4, 18), id(2, 18), id(2, 25)].into_iter().all(|entry| contradicts(leader(4, 2), entry)));
+        assert!(
+            [id(2, 17), id(3, 18), id(4, 19)]
+                .into_iter()
+                .all(|entry| !contradicts(leader(4, 2), entry))
+        );
+        assert!(
+            [id(4, 12), id(4, 18), id(2, 18), id(2, 25)]
+                .into_iter()
+                .all(|entry| contradicts(leader(4, 2), entry))
+        );
         assert!(contradicts(leader(3, 2), id(3, 18)), "the term has two leaders");
         assert!(!contradicts(leader(2, 2), id(2, 25)), "the leader is outdated");
     }
@@ -165,6 +202,9 @@ mod tests {
             assert!(yields_to(&loser, &winner) && !yields_to(&winner, &loser));
         }
 
-        assert!(!yields_to(&process(1, 20, active), &process(1, 21, active)), "it has reached itself");
+        assert!(
+            !yields_to(&process(1, 20, active), &process(1, 21, active)),
+            "it has reached itself"
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Writes whose results are not known yet.
 //!
-//! A client retries a request if it loses the connection. The retry waits for the entry that is already in the log,
-//! instead of appending a second one.
+//! A client retries a request if it loses the connection. The retry waits for the entry that is
+//! already in the log, instead of appending a second one.
 
 use super::local_member::refusal;
 use super::state_machine::StateMachine;
@@ -23,7 +23,8 @@ use tokio::time::Instant;
 /// An entry that waits to be appended to the log.
 pub(super) struct QueuedWrite {
     pub(super) entry: Entry,
-    /// The change for the audit log. It travels with the write, because the caller may stop waiting.
+    /// The change for the audit log. It travels with the write, because the caller may stop
+    /// waiting.
     pub(super) audited: Option<AuditedChange>,
     pub(super) sender: ResultSender,
 }
@@ -54,11 +55,15 @@ pub(super) struct ResultSender {
 impl PendingWrites {
     /// Returns the pending write for this request, and registers one if there is none.
     ///
-    /// For a new write, also returns a [`ResultSender`]. The caller must then propose the entry and send its result.
+    /// For a new write, also returns a [`ResultSender`]. The caller must then propose the entry and
+    /// send its result.
     ///
     /// # Errors
     /// [`Refusal::Overloaded`] if too many writes are pending.
-    pub(super) fn join(&self, request: Digest) -> Result<(PendingWrite, Option<ResultSender>), Refusal> {
+    pub(super) fn join(
+        &self,
+        request: Digest,
+    ) -> Result<(PendingWrite, Option<ResultSender>), Refusal> {
         let table = &mut *self.0.lock();
         if let Some(write) = table.writes.get(&request) {
             return Ok((write.clone(), None));
@@ -79,7 +84,10 @@ impl PendingWrites {
 }
 
 /// Appends the writes' entries to the log as one batch, and reports each write's result.
-pub(super) async fn propose(raft: openraft::Raft<TypeConfig, StateMachine>, writes: Vec<QueuedWrite>) {
+pub(super) async fn propose(
+    raft: openraft::Raft<TypeConfig, StateMachine>,
+    writes: Vec<QueuedWrite>,
+) {
     let (entries, waiters): (Vec<Entry>, Vec<_>) =
         writes.into_iter().map(|write| (write.entry, (write.sender, write.audited))).unzip();
     let Ok(mut results) = raft.client_write_many(entries).await else { return };

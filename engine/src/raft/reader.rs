@@ -1,12 +1,13 @@
 //! Linearizable reads of the replicated state (section 6.4 of Ongaro's dissertation).
 //!
-//! A leader applies each entry before it acknowledges it. Once it has applied an entry of its own term, its state also
-//! includes every write that earlier leaders acknowledged. From then on, a read only needs proof that there was no newer
-//! leader when it arrived. The leader reads the state while a majority confirms this. Concurrent reads share one
-//! confirmation.
+//! A leader applies each entry before it acknowledges it. Once it has applied an entry of its own
+//! term, its state also includes every write that earlier leaders acknowledged. From then on, a
+//! read only needs proof that there was no newer leader when it arrived. The leader reads the state
+//! while a majority confirms this. Concurrent reads share one confirmation.
 //!
-//! The leader asks just enough members for their term. If they do not confirm it at once, and for the first read of a term,
-//! openraft sends heartbeats to all members (read index). No step depends on clocks.
+//! The leader asks just enough members for their term. If they do not confirm it at once, and for
+//! the first read of a term, openraft sends heartbeats to all members (read index). No step depends
+//! on clocks.
 
 use super::StateView;
 use super::local_member::{LocalMember, not_leader};
@@ -44,7 +45,8 @@ type WaitingRead = oneshot::Sender<Result<u64, Refusal>>;
 /// The state that one confirmation of the leadership leaves for the next.
 #[derive(Default)]
 struct Confirmations {
-    /// The last term in which this node, as leader, applied an entry of its own. 0 if there is none.
+    /// The last term in which this node, as leader, applied an entry of its own. 0 if there is
+    /// none.
     term: AtomicU64,
     /// Selects the members that the fast path asks. It advances whenever they are too slow.
     rotation: AtomicUsize,
@@ -77,7 +79,8 @@ impl ConfirmedReader {
 
         let reader = self.clone();
         let (read, confirmation) = oneshot::channel();
-        // Join the next confirmation. One that is already running could miss a leader elected just before this call.
+        // Join the next confirmation. One that is already running could miss a leader elected just
+        // before this call.
         self.reads.add(read, async move |reads| {
             let result = reader.confirm_leadership().await;
             for read in reads {
@@ -105,7 +108,8 @@ impl ConfirmedReader {
         let mut fast_path = pin!(self.ask_few(term));
         let fast_result = timeout(wait, &mut fast_path).await;
 
-        // Fall back to asking all members. If the fast path is merely slow, it may still finish first.
+        // Fall back to asking all members. If the fast path is merely slow, it may still finish
+        // first.
         if fast_result != Ok(true) {
             tokio::select! {
                 biased;
@@ -125,7 +129,8 @@ impl ConfirmedReader {
     ///
     /// Votes for other candidates in `term` do not matter, because a term has only one leader.
     pub(super) async fn ask_few(&self, term: u64) -> bool {
-        let current_membership = || self.local.raft().metrics().borrow_watched().membership_config.clone();
+        let current_membership =
+            || self.local.raft().metrics().borrow_watched().membership_config.clone();
         let membership = current_membership();
         // Leave a membership change, which has two sets of voters, to openraft.
         let [voters] = &membership.membership().get_joint_config()[..] else { return false };
@@ -134,25 +139,37 @@ impl ConfirmedReader {
         }
 
         let confirms = async |&to: &MemberId| {
-            let address =
-                self.local.network.addresses.get(to).or(membership.get_node(&to).map(|member| member.address));
+            let address = self
+                .local
+                .network
+                .addresses
+                .get(to)
+                .or(membership.get_node(&to).map(|member| member.address));
             let Some(address) = address else { return false };
             let node = Destination { address, role: Role::Metadata, node: Some(to.node) };
 
             let request = ShowTerm { to };
             let deadline = Instant::now() + READ_WAIT;
-            let their_term = self.local.network.peers.call(&node, ConnectionClass::Control, &request, deadline).await;
+            let their_term = self
+                .local
+                .network
+                .peers
+                .call(&node, ConnectionClass::Control, &request, deadline)
+                .await;
             their_term.is_ok_and(|their_term| their_term <= term)
         };
 
         // Ask half of the voters. Together with this node, they are a majority.
-        let mut others: Vec<MemberId> = voters.iter().copied().filter(|voter| *voter != self.local.member()).collect();
+        let mut others: Vec<MemberId> =
+            voters.iter().copied().filter(|voter| *voter != self.local.member()).collect();
         let first = self.confirmations.rotation.load(Ordering::Relaxed).checked_rem(others.len());
         others.rotate_left(first.unwrap_or(0));
         let answers = join_all(others[..voters.len() / 2].iter().map(confirms)).await;
 
         // The answers count only if this node's term and the membership did not change meanwhile.
-        !answers.contains(&false) && self.local.own().log.term() == Some(term) && current_membership() == membership
+        !answers.contains(&false)
+            && self.local.own().log.term() == Some(term)
+            && current_membership() == membership
     }
 
     /// Confirms the leadership with openraft's read index, and returns the term.
@@ -168,8 +185,12 @@ impl ConfirmedReader {
                 Ok(term)
             }
             Ok(Err(RaftError::Fatal(_))) => Err(Refusal::Stopping),
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => Err(not_leader(&forward)),
-            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => Err(Refusal::Unavailable),
+            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
+                Err(not_leader(&forward))
+            }
+            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) => {
+                Err(Refusal::Unavailable)
+            }
         }
     }
 
@@ -187,7 +208,8 @@ impl ConfirmedReader {
     /// Runs a query linearizably. At most [`METADATA_SCANS_MAX`] queries run at once.
     pub(super) fn read(self: &Arc<Self>, query: Query) -> Reading<'_> {
         Box::pin(self.confirm(async {
-            // Move the permit into the query, which keeps running on its thread if the caller stops waiting.
+            // Move the permit into the query, which keeps running on its thread if the caller stops
+            // waiting.
             let permit = self.scans.clone().acquire_owned().await;
             let read = move |view: &StateView| {
                 let _permit = permit;
@@ -205,17 +227,24 @@ impl ConfirmedReader {
     /// Runs `read` while a majority confirms this leader.
     ///
     /// `read` must not take its view of the state before it is polled.
-    async fn confirm<T>(self: &Arc<Self>, read: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
+    async fn confirm<T>(
+        self: &Arc<Self>,
+        read: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
         let Some(term) = self.settled_term() else {
-            // A new leader's state may lack acknowledged writes, so confirm first and read afterwards.
+            // A new leader's state may lack acknowledged writes, so confirm first and read
+            // afterwards.
             self.confirmed_term().await?;
             return read.await;
         };
 
-        // Wait for the confirmation even if the read fails, because a refusal can also come from a stale state.
-        let (confirmed_term, result) = tokio::try_join!(biased; self.confirmed_term(), read.map(Ok))?;
+        // Wait for the confirmation even if the read fails, because a refusal can also come from a
+        // stale state.
+        let (confirmed_term, result) =
+            tokio::try_join!(biased; self.confirmed_term(), read.map(Ok))?;
 
-        // Discard the result if the term changed: another leader may have acknowledged writes in between.
+        // Discard the result if the term changed: another leader may have acknowledged writes in
+        // between.
         if confirmed_term == term { result } else { Err(Refusal::Unavailable) }
     }
 }

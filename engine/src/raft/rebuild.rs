@@ -1,8 +1,9 @@
-//! Rebuilds the state of this node from the leader's, if it differs from that of a majority. See ADR 0056.
+//! Rebuilds the state of this node from the leader's, if it differs from that of a majority. See
+//! ADR 0056.
 //!
-//! Only the state is suspect, so the node keeps its log and its vote. It does not lead until its state is replaced, even
-//! after a restart. Its old state is saved in a file. If the nodes run different builds, the bug may be in the
-//! majority's build, so the node postpones the rebuild.
+//! Only the state is suspect, so the node keeps its log and its vote. It does not lead until its
+//! state is replaced, even after a restart. Its old state is saved in a file. If the nodes run
+//! different builds, the bug may be in the majority's build, so the node postpones the rebuild.
 
 use super::RaftFailure;
 use super::introductions::Introductions;
@@ -36,11 +37,13 @@ enum RebuildWait {
     #[error("it waits for a snapshot of the leader")]
     Snapshot,
     #[error(
-        "the metadata nodes run different builds, and the others may have the bug; it waits until they run the same"
+        "the metadata nodes run different builds, and the others may have the bug; it waits until \
+         they run the same"
     )]
     BuildsDiffer,
     #[error(
-        "this has happened {KEPT_STATES_MAX} times before; check the machine, and move `raft/diverged-*` elsewhere"
+        "this has happened {KEPT_STATES_MAX} times before; check the machine, and move \
+         `raft/diverged-*` elsewhere"
     )]
     TooOften,
     #[error("its disk has failed")]
@@ -76,8 +79,8 @@ impl StateRebuilder {
 
     /// Returns true if this node is active and its state differs from the majority's.
     async fn is_outlier(&self) -> bool {
-        // If the known digests do not show which node is wrong, ask all nodes for theirs. A follower usually knows only
-        // the leader's digests.
+        // If the known digests do not show which node is wrong, ask all nodes for theirs. A
+        // follower usually knows only the leader's digests.
         if self.introductions.digests.is_undecided(self.local.voters().len()) {
             self.introductions.introduce_to_all().await;
         }
@@ -127,7 +130,8 @@ impl StateRebuilder {
             .max_by_key(|member| member.matched);
 
         if let Some(successor) = successor {
-            // Ignore a failed transfer. This node stops sending heartbeats, so an election follows anyway.
+            // Ignore a failed transfer. This node stops sending heartbeats, so an election follows
+            // anyway.
             let _ = self.local.raft().trigger().transfer_leader(successor.id).await;
         }
 
@@ -137,7 +141,8 @@ impl StateRebuilder {
 
     /// Fetches a snapshot from the leader, and replaces the state with it.
     ///
-    /// The snapshot must include the entry at `index_min`, so that the entry that went wrong is not applied again.
+    /// The snapshot must include the entry at `index_min`, so that the entry that went wrong is not
+    /// applied again.
     async fn try_rebuild(&self, index_min: u64) -> Result<(), RebuildWait> {
         let network = &self.local.network;
         let machine = &self.local.network.machine;
@@ -148,24 +153,35 @@ impl StateRebuilder {
 
         let leader = self.local.state().leader.filter(|leader| leader.node != self.node());
         let to = destination(leader.ok_or(RebuildWait::Snapshot)?);
-        // Request a snapshot that is at least as new as this node's own, because the log may be purged up to that one.
-        let request = FetchSnapshot { index: index_min.max(machine.current_snapshot().map_or(1, |(last, _)| last)) };
-        let open_call = network.peers.open(&to, ConnectionClass::Bulk, &request, Instant::now() + STEP_WAIT);
+        // Request a snapshot that is at least as new as this node's own, because the log may be
+        // purged up to that one.
+        let request = FetchSnapshot {
+            index: index_min.max(machine.current_snapshot().map_or(1, |(last, _)| last)),
+        };
+        let open_call =
+            network.peers.open(&to, ConnectionClass::Bulk, &request, Instant::now() + STEP_WAIT);
         let mut exchange = open_call.await.map_err(|_| RebuildWait::Snapshot)?;
         let length = exchange.receive_message().await.map_err(|_| RebuildWait::Snapshot)?;
 
         let incoming = IncomingFile::new(machine);
-        let file = incoming.receive(length, &mut exchange).await.map_err(|_| RebuildWait::Snapshot)?;
+        let file =
+            incoming.receive(length, &mut exchange).await.map_err(|_| RebuildWait::Snapshot)?;
 
         let file_to_verify = file.clone();
-        let meta = network.scope.blocking(move || file_to_verify.verify()).await.map_err(|_| RebuildWait::Disk)?;
+        let meta = network
+            .scope
+            .blocking(move || file_to_verify.verify())
+            .await
+            .map_err(|_| RebuildWait::Disk)?;
         let last = meta.map_err(|_| RebuildWait::Disk)?.last_log_id.map(|last| last.index);
 
-        // Wait until this node has applied the snapshot's last entry. Installing the snapshot then moves the state
-        // backwards, so the log has every entry that must be applied again.
+        // Wait until this node has applied the snapshot's last entry. Installing the snapshot then
+        // moves the state backwards, so the log has every entry that must be applied again.
         let mut summaries = machine.summary();
-        let until_caught_up = async { summaries.wait_for(|summary| summary.applied >= last).await.is_ok() };
-        if timeout(STEP_WAIT, until_caught_up).await != Ok(true) || self.local.participation() != Participation::Active
+        let until_caught_up =
+            async { summaries.wait_for(|summary| summary.applied >= last).await.is_ok() };
+        if timeout(STEP_WAIT, until_caught_up).await != Ok(true)
+            || self.local.participation() != Participation::Active
         {
             return Err(RebuildWait::Snapshot);
         }
@@ -183,11 +199,15 @@ impl StateRebuilder {
     async fn check_builds(&self) -> Result<(), RebuildWait> {
         let peers = &self.local.network.peers;
         let deadline = Instant::now() + DESCRIBE_WITHIN;
-        let others = self.local.state().members.into_iter().filter(|member| member.node != self.node());
+        let others =
+            self.local.state().members.into_iter().filter(|member| member.node != self.node());
         let others: Vec<_> = others.map(destination).collect();
-        let calls: Vec<_> =
-            others.iter().map(|to| peers.call(to, ConnectionClass::Control, &DescribeNode {}, deadline)).collect();
-        let builds: Vec<_> = join_all(calls).await.into_iter().flatten().map(|node| node.build).collect();
+        let calls: Vec<_> = others
+            .iter()
+            .map(|to| peers.call(to, ConnectionClass::Control, &DescribeNode {}, deadline))
+            .collect();
+        let builds: Vec<_> =
+            join_all(calls).await.into_iter().flatten().map(|node| node.build).collect();
 
         if builds.iter().any(|build| *build != peers.build()) {
             return Err(RebuildWait::BuildsDiffer);

@@ -1,9 +1,11 @@
 //! Recovers the metadata cluster on one node, after a majority of its members was lost for good.
 //!
-//! The state comes from the node's own files or from a backup. The node becomes the only member with a vote, and the
-//! cluster begins a new history. The other nodes join again with empty data directories.
+//! The state comes from the node's own files or from a backup. The node becomes the only member
+//! with a vote, and the cluster begins a new history. The other nodes join again with empty data
+//! directories.
 //!
-//! A recovery changes several files. A marker file exists meanwhile, and a node with this file does not start.
+//! A recovery changes several files. A marker file exists meanwhile, and a node with this file does
+//! not start.
 
 use super::backup::{self, Backup};
 use super::codec::LogIdForm;
@@ -39,8 +41,8 @@ use tokio::time::Instant;
 const MARKER: &str = "raft/recovering";
 /// The number of terms that a recovery skips.
 ///
-/// The old members may have used the next terms, or may still do so. Their entries must not be mistaken for the
-/// recovered cluster's.
+/// The old members may have used the next terms, or may still do so. Their entries must not be
+/// mistaken for the recovered cluster's.
 const SKIPPED_TERMS: u64 = 1 << 20;
 /// The number of log indexes that a recovery skips, for the same reason as [`SKIPPED_TERMS`].
 const SKIPPED_ENTRIES: u64 = 1 << 30;
@@ -109,11 +111,13 @@ pub struct RecoveredState {
     pub log_damaged: bool,
     /// Number of storage nodes that did not report their history.
     ///
-    /// Such a node refuses the recovered metadata if it saw an earlier recovery on a machine whose clock was ahead.
+    /// Such a node refuses the recovered metadata if it saw an earlier recovery on a machine whose
+    /// clock was ahead.
     pub silent_storage: usize,
     /// True if the recovered cluster guards against revoked keys, which needs format level 2.
     ///
-    /// Clients then wait until the storage nodes have sent their revocation lists, and unknown keys must be admitted.
+    /// Clients then wait until the storage nodes have sent their revocation lists, and unknown keys
+    /// must be admitted.
     pub guards_keys: bool,
     /// The cluster's latest issuer certificate in DER, or `None` if it does not sign certificates.
     pub issuer: Option<Vec<u8>>,
@@ -180,7 +184,8 @@ impl RecoverRaft<'_> {
     /// Recovers the metadata. The node can then be started as usual.
     ///
     /// # Errors
-    /// [`RecoveryError`]. After a disk failure, repeat the recovery. Other errors leave the data directory unchanged.
+    /// [`RecoveryError`]. After a disk failure, repeat the recovery. Other errors leave the data
+    /// directory unchanged.
     pub async fn run(self) -> Result<RecoveredState, RecoveryError> {
         let source = self.source.clone();
         let is_restore = matches!(source, RecoverySource::Backup(_));
@@ -189,8 +194,13 @@ impl RecoverRaft<'_> {
             return Err(RecoveryError::Nothing);
         }
 
-        let machine =
-            StateMachine::open(&self.world.scope, self.disk.clone(), self.stores.clone(), self.levels).await?;
+        let machine = StateMachine::open(
+            &self.world.scope,
+            self.disk.clone(),
+            self.stores.clone(),
+            self.levels,
+        )
+        .await?;
         let members = machine.position().await?.membership;
         let SalvagedLog { log, problem } = self.salvage_log().await?;
         let log_damaged = problem.is_some();
@@ -211,8 +221,11 @@ impl RecoverRaft<'_> {
                 }
                 let file_to_verify = file.clone();
                 let levels = self.levels;
-                let content =
-                    self.blocking(move || backup::verify(file_to_verify, levels).map_err(invalid_backup)).await?;
+                let content = self
+                    .blocking(move || {
+                        backup::verify(file_to_verify, levels).map_err(invalid_backup)
+                    })
+                    .await?;
                 self.check_others(&content.members).await?;
                 self.mark(RESTORE).await?;
                 self.restore(&machine, file.clone()).await?;
@@ -222,12 +235,15 @@ impl RecoverRaft<'_> {
         // Read the values for the summary.
         let view = machine.view();
         let position = machine.position().await?;
-        let (Some(last), Some((cluster, _))) = (position.last, meta::cluster(&view).map_err(io::Error::other)?) else {
+        let (Some(last), Some((cluster, _))) =
+            (position.last, meta::cluster(&view).map_err(io::Error::other)?)
+        else {
             return Err(RecoveryError::Nothing);
         };
         let counters = meta::counters(&view).map_err(io::Error::other)?;
         let storage_nodes = meta::all_nodes(&view).map_err(io::Error::other)?;
-        let guards_keys = meta::format_level(&view).map_err(io::Error::other)?.has(Behaviour::KeyAdmission);
+        let guards_keys =
+            meta::format_level(&view).map_err(io::Error::other)?.has(Behaviour::KeyAdmission);
         let issuer = meta::issuer_certificate(&view).map_err(io::Error::other)?;
         let hosts = meta::host_names(&view).map_err(io::Error::other)?;
         drop(view);
@@ -243,8 +259,11 @@ impl RecoverRaft<'_> {
         }
 
         let others = position.membership.nodes().filter(|(id, _)| id.node != self.node);
-        let others: BTreeMap<NodeId, Member> = others.map(|(id, member)| (id.node, *member)).collect();
-        let addresses = others.iter().map(|(node, member)| NodeAddress { node: *node, address: member.address });
+        let others: BTreeMap<NodeId, Member> =
+            others.map(|(id, member)| (id.node, *member)).collect();
+        let addresses = others
+            .iter()
+            .map(|(node, member)| NodeAddress { node: *node, address: member.address });
         let mut summary = RecoveredState {
             cluster: cluster.id,
             // Consider the log's end too, because a dry run does not apply the log.
@@ -266,7 +285,11 @@ impl RecoverRaft<'_> {
             let histories = self.histories_of(&storage_nodes, cluster.id).await;
             summary.silent_storage = storage_nodes.len() - histories.len();
 
-            let history = cluster.history.next(histories, self.world.wall_clock.now(), self.world.entropy.number());
+            let history = cluster.history.next(
+                histories,
+                self.world.wall_clock.now(),
+                self.world.entropy.number(),
+            );
             self.begin_history(&machine, history, last, others).await?;
         }
 
@@ -280,7 +303,9 @@ impl RecoverRaft<'_> {
         let stores = self.stores.clone();
 
         self.blocking(move || match read_marker(&*disk)? {
-            Some(RESTORE) if is_restore => remove_metadata(&*disk, &*stores).map_err(RecoveryError::from),
+            Some(RESTORE) if is_restore => {
+                remove_metadata(&*disk, &*stores).map_err(RecoveryError::from)
+            }
             Some(RESTORE) => Err(RecoveryError::RestoreInterrupted),
             _ => Ok(()),
         })
@@ -304,7 +329,11 @@ impl RecoverRaft<'_> {
     }
 
     /// Checks that the log belongs to this node, and that no entry is missing after the state.
-    fn check_log(&self, machine: &StateMachine, log: Option<&ReadLog>) -> Result<(), RecoveryError> {
+    fn check_log(
+        &self,
+        machine: &StateMachine,
+        log: Option<&ReadLog>,
+    ) -> Result<(), RecoveryError> {
         let Some(head) = log.map(|log| log.head) else { return Ok(()) };
         if head.node != self.node {
             return Err(RaftOpenError::OtherNode { found: head.node }.into());
@@ -317,13 +346,18 @@ impl RecoverRaft<'_> {
     }
 
     /// Brings the state up to date with the log.
-    async fn replay(&self, machine: &StateMachine, log: Option<ReadLog>) -> Result<(), RecoveryError> {
+    async fn replay(
+        &self,
+        machine: &StateMachine,
+        log: Option<ReadLog>,
+    ) -> Result<(), RecoveryError> {
         let Some(log) = log.map(Arc::new) else { return Ok(()) };
 
         loop {
             let reader = log.clone();
             let first = machine.applied().map_or(0, |applied| applied + 1);
-            let entries = self.blocking(move || Ok(reader.page(first, RAFT_APPEND_BYTES_MAX)?)).await?;
+            let entries =
+                self.blocking(move || Ok(reader.page(first, RAFT_APPEND_BYTES_MAX)?)).await?;
             if entries.is_empty() {
                 return Ok(());
             }
@@ -342,14 +376,16 @@ impl RecoverRaft<'_> {
         let addresses = addresses.into_iter().chain(seeds).filter(|other| *other != self.address);
 
         let own = Introduction::without_log(self.node, self.address);
-        let mut running_nodes = introductions::find_running(&self.peers, &own, addresses.collect()).await;
+        let mut running_nodes =
+            introductions::find_running(&self.peers, &own, addresses.collect()).await;
         running_nodes.remove(&self.node);
         if let Some(other) = running_nodes.values().find(|other| other.cluster.is_some()) {
             return Err(RecoveryError::OtherRuns(other.member.node));
         }
 
-        let silent_nodes =
-            nodes.into_iter().filter(|node| !running_nodes.contains_key(node) && !self.lost.contains(node));
+        let silent_nodes = nodes
+            .into_iter()
+            .filter(|node| !running_nodes.contains_key(node) && !self.lost.contains(node));
         let silent_nodes: Vec<NodeId> = silent_nodes.collect();
         if silent_nodes.is_empty() { Ok(()) } else { Err(RecoveryError::Silent(silent_nodes)) }
     }
@@ -360,9 +396,20 @@ impl RecoverRaft<'_> {
         for nodes in nodes.chunks(ASKED_AT_ONCE) {
             let deadline = Instant::now() + ASK_WITHIN;
             let ask = async |node: &NodeRecord| {
-                let to = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
-                let description = self.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline).await;
-                description.ok()?.cluster.filter(|identity| identity.id == cluster).map(|identity| identity.history)
+                let to = Destination {
+                    address: node.address,
+                    role: Role::Storage,
+                    node: Some(node.node),
+                };
+                let description = self
+                    .peers
+                    .call(&to, ConnectionClass::Control, &DescribeNode {}, deadline)
+                    .await;
+                description
+                    .ok()?
+                    .cluster
+                    .filter(|identity| identity.id == cluster)
+                    .map(|identity| identity.history)
             };
             histories.extend(join_all(nodes.iter().map(ask)).await.into_iter().flatten());
         }
@@ -371,7 +418,11 @@ impl RecoverRaft<'_> {
     }
 
     /// Fills the empty state from a backup.
-    async fn restore(&self, machine: &StateMachine, file: Arc<dyn DiskFile>) -> Result<(), RecoveryError> {
+    async fn restore(
+        &self,
+        machine: &StateMachine,
+        file: Arc<dyn DiskFile>,
+    ) -> Result<(), RecoveryError> {
         let backup = Arc::new(Backup::open(file)?);
         if let Some(snapshot) = backup.snapshot() {
             machine.restore(snapshot).await?;
@@ -380,7 +431,9 @@ impl RecoverRaft<'_> {
         let mut offset = backup.first_entries();
         loop {
             let reader = backup.clone();
-            let Some((entries, next)) = self.blocking(move || Ok(reader.entries_at(offset)?)).await? else {
+            let Some((entries, next)) =
+                self.blocking(move || Ok(reader.entries_at(offset)?)).await?
+            else {
                 return Ok(());
             };
             machine.catch_up(entries).await?;
@@ -398,17 +451,36 @@ impl RecoverRaft<'_> {
     ) -> Result<(), RecoveryError> {
         let log_number = self.world.entropy.number();
         let own_id = MemberId { node: self.node, log: log_number };
-        // List the other nodes with the placeholder log 0. The leader later asks them for their real logs.
+        // List the other nodes with the placeholder log 0. The leader later asks them for their
+        // real logs.
         let members = others.into_iter().map(|(node, member)| (MemberId { node, log: 0 }, member));
-        let members = members.chain([(own_id, Member { address: self.address })]).collect::<BTreeMap<_, _>>();
-        let members = Membership::new(vec![BTreeSet::from([own_id])], members).map_err(io::Error::other)?;
+        let members =
+            members.chain([(own_id, Member { address: self.address })]).collect::<BTreeMap<_, _>>();
+        let members =
+            Membership::new(vec![BTreeSet::from([own_id])], members).map_err(io::Error::other)?;
 
         let term = (last.leader_id.term + SKIPPED_TERMS).max(history.number());
         let entry = log_id(term, last.index + SKIPPED_ENTRIES);
         let secret = TokenSecret(self.world.entropy.bytes());
-        machine.begin_history(history, secret, self.world.wall_clock.now(), self.admin.clone(), entry, members).await?;
+        machine
+            .begin_history(
+                history,
+                secret,
+                self.world.wall_clock.now(),
+                self.admin.clone(),
+                entry,
+                members,
+            )
+            .await?;
 
-        let log = LogStore::replace(&self.world.scope, self.node, self.disk.clone(), log_number, Some(entry)).await;
+        let log = LogStore::replace(
+            &self.world.scope,
+            self.node,
+            self.disk.clone(),
+            log_number,
+            Some(entry),
+        )
+        .await;
         log.map_err(RaftOpenError::from)?.save_vote(&Vote::new(term, own_id)).await?;
         self.unmark().await
     }
@@ -465,7 +537,8 @@ fn remove_metadata(disk: &dyn Disk, stores: &dyn KeyValueStores) -> io::Result<(
 
 /// Formats node names with a matching verb, such as `metadata-2 does`.
 fn names(nodes: &[NodeId]) -> String {
-    let names: Vec<String> = nodes.iter().map(|node| NodeName::metadata(*node).to_string()).collect();
+    let names: Vec<String> =
+        nodes.iter().map(|node| NodeName::metadata(*node).to_string()).collect();
     format!("{} {}", names.join(" and "), if nodes.len() == 1 { "does" } else { "do" })
 }
 

@@ -1,4 +1,5 @@
-//! The async runtime for openraft: tokio, with tasks that belong to the scope of the node and end with it.
+//! The async runtime for openraft: tokio, with tasks that belong to the scope of the node and end
+//! with it.
 //!
 //! openraft is created inside [`Scope::enter`], and every task that it spawns inherits the scope.
 
@@ -23,7 +24,8 @@ impl AsyncRuntime for ScopedRuntime {
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + openraft::OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
+    type Timeout<R, T: Future<Output = R> + openraft::OptionalSend> =
+        <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
@@ -47,7 +49,8 @@ impl AsyncRuntime for ScopedRuntime {
         TokioRuntime::sleep_until(deadline)
     }
 
-    /// Extends the timeout that openraft sets for a network call, which is too short for slow disks.
+    /// Extends the timeout that openraft sets for a network call, which is too short for slow
+    /// disks.
     ///
     /// The calls have their own timeouts: see [`network`](super::network).
     fn timeout<R, F: Future<Output = R> + openraft::OptionalSend>(

@@ -1,8 +1,9 @@
 //! Serves the Raft requests of other metadata nodes, which [`network`](super::network) sends.
 //!
-//! Only metadata nodes are served, and none can act for another one: the vote in a request must belong to the node in
-//! the sender's certificate. The request must also name this member, whose id includes the id of its log. A node that
-//! lost its log therefore refuses requests for the old log. So does a node whose log turns out to be an older copy: see
+//! Only metadata nodes are served, and none can act for another one: the vote in a request must
+//! belong to the node in the sender's certificate. The request must also name this member, whose id
+//! includes the id of its log. A node that lost its log therefore refuses requests for the old log.
+//! So does a node whose log turns out to be an older copy: see
 //! [`participation`](super::participation).
 
 use super::codec::{LogIdForm, VoteForm};
@@ -14,8 +15,8 @@ use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
 use super::types::{MemberId, Payload, TypeConfig};
 use super::wire::{
-    Append, AppendAnswer, AskPreVote, AskVote, FetchSnapshot, InstallSnapshot, Introduce, ShowTerm, SnapshotAnswer,
-    StreamAppends, TransferLeadership, VoteAnswer,
+    Append, AppendAnswer, AskPreVote, AskVote, FetchSnapshot, InstallSnapshot, Introduce, ShowTerm,
+    SnapshotAnswer, StreamAppends, TransferLeadership, VoteAnswer,
 };
 use dfs_core::id::{NodeId, Role};
 use dfs_core::refusal::Refusal;
@@ -62,7 +63,8 @@ impl RaftServer {
 
     /// Implements [`RaftHandle::serve`](super::RaftHandle::serve).
     pub(super) async fn serve(&self, inbound: InboundRequest) {
-        // Enter the node's scope, so that the tasks that openraft spawns belong to it. The box halves this future's size.
+        // Enter the node's scope, so that the tasks that openraft spawns belong to it. The box
+        // halves this future's size.
         self.local.network.scope.clone().enter(Box::pin(self.dispatch(inbound))).await;
     }
 
@@ -87,7 +89,10 @@ impl RaftServer {
                 self.answer(inbound, peer, parties, Self::append).await;
             }
             TransferLeadership::METHOD => {
-                let parties = |transfer: &TransferLeadership| Parties { from: transfer.from, to: transfer.to };
+                let parties = |transfer: &TransferLeadership| Parties {
+                    from: transfer.from,
+                    to: transfer.to,
+                };
                 self.answer(inbound, peer, parties, Self::take_leadership).await;
             }
             ShowTerm::METHOD => self.serve_term(inbound).await,
@@ -238,7 +243,8 @@ impl RaftServer {
     /// Serves a heartbeat.
     async fn append(&self, own: OwnMember, append: Append) -> Result<AppendAnswer, Refusal> {
         self.local.check_acknowledged(&own, append.vote.term, append.previous)?;
-        let request: AppendEntriesRequest<TypeConfig> = append.try_into().map_err(|_| Refusal::Malformed)?;
+        let request: AppendEntriesRequest<TypeConfig> =
+            append.try_into().map_err(|_| Refusal::Malformed)?;
         check_append(&self.local, &own, &request)?;
         store_level(&self.local, &request).await?;
 
@@ -253,7 +259,11 @@ impl RaftServer {
     }
 
     /// Serves a leadership transfer. A node whose state has diverged refuses to take over.
-    async fn take_leadership(&self, own: OwnMember, transfer: TransferLeadership) -> Result<(), Refusal> {
+    async fn take_leadership(
+        &self,
+        own: OwnMember,
+        transfer: TransferLeadership,
+    ) -> Result<(), Refusal> {
         if self.local.network.machine.has_diverged() && transfer.to == own.id {
             return Err(Refusal::Unavailable);
         }
@@ -278,7 +288,8 @@ impl RaftServer {
             async move { leader_check.is_ok() && level_update.await.is_ok() }
         };
 
-        let mut answers = pin!(own.raft.stream_append(appends(receive, peer).take_while(is_accepted)));
+        let mut answers =
+            pin!(own.raft.stream_append(appends(receive, peer).take_while(is_accepted)));
         while let Some(Ok(answer)) = answers.next().await {
             if answer.is_ok() {
                 self.local.elections.heard_leader();
@@ -314,14 +325,17 @@ impl RaftServer {
             file = incoming.receive(request.length, exchange) => file?,
         };
 
-        // Verify the file. A snapshot that is newer than the state replaces it, so it must include all applied entries.
+        // Verify the file. A snapshot that is newer than the state replaces it, so it must include
+        // all applied entries.
         let file_to_verify = file.clone();
         let applied = self.local.network.machine.applied_position();
         let verification = self.local.network.scope.blocking(move || -> io::Result<_> {
             let meta = file_to_verify.verify()?;
             let last_index = meta.last_log_id.map(|last| last.index);
             let includes_own_state = match applied {
-                Some(applied) if Some(applied.index) < last_index => file_to_verify.has_position(applied.position)?,
+                Some(applied) if Some(applied.index) < last_index => {
+                    file_to_verify.has_position(applied.position)?
+                }
                 _ => true,
             };
             Ok((meta, includes_own_state))
@@ -334,7 +348,11 @@ impl RaftServer {
         if !includes_own_state {
             self.local.mark_conflicting();
         }
-        self.local.check_leader(&own, request.vote, meta.last_log_id.map(LogIdForm::from).into_iter())?;
+        self.local.check_leader(
+            &own,
+            request.vote,
+            meta.last_log_id.map(LogIdForm::from).into_iter(),
+        )?;
 
         let snapshot = openraft::Snapshot { meta, snapshot: file };
         let result = own.raft.install_full_snapshot(request.vote.into(), snapshot).await;
@@ -348,13 +366,15 @@ fn check_append(
     own: &OwnMember,
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> Result<(), Refusal> {
-    let entries = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+    let entries =
+        request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
     local.check_leader(own, request.vote.into(), entries.map(LogIdForm::from))
 }
 
 /// Raises the data directory's format level to that of the entries, before they are appended.
 ///
-/// The leader proposed them after the cluster reached this level, but this node may not have applied that change yet.
+/// The leader proposed them after the cluster reached this level, but this node may not have
+/// applied that change yet.
 fn store_level(
     local: &LocalMember,
     request: &AppendEntriesRequest<TypeConfig>,
@@ -373,7 +393,11 @@ fn store_level(
         let Some((machine, level)) = upgrade else { return Ok(()) };
 
         let directory = machine.level().clone();
-        let result = machine.scope().blocking(move || directory.raise(level)).await.map_err(|_| Refusal::Stopping)?;
+        let result = machine
+            .scope()
+            .blocking(move || directory.raise(level))
+            .await
+            .map_err(|_| Refusal::Stopping)?;
         result.map_err(|error| {
             tracing::error!(%error, "cannot store the format level of the cluster");
             Refusal::StoreFailed
@@ -402,14 +426,18 @@ struct AnnouncedSnapshot {
 
 impl Default for IncomingSnapshots {
     fn default() -> Self {
-        IncomingSnapshots { turn: Semaphore::new(1), newest: watch::Sender::new(AnnouncedSnapshot::default()) }
+        IncomingSnapshots {
+            turn: Semaphore::new(1),
+            newest: watch::Sender::new(AnnouncedSnapshot::default()),
+        }
     }
 }
 
 impl IncomingSnapshots {
     /// Cancels the current transfer in favour of a new one, and returns the new one's number.
     ///
-    /// `vote` identifies the sending leader. Fails if the current transfer comes from a leader with a higher term.
+    /// `vote` identifies the sending leader. Fails if the current transfer comes from a leader with
+    /// a higher term.
     fn supersede(&self, vote: VoteForm) -> Result<u64, Refusal> {
         let mut number = Err(Refusal::Overloaded);
         self.newest.send_if_modified(|newest| {
@@ -438,7 +466,11 @@ impl IncomingFile {
     }
 
     /// Receives `length` bytes into the file, and opens it as a snapshot without verifying it.
-    pub(super) async fn receive(&self, length: u64, exchange: &mut Exchange) -> Result<SnapshotFile, Refusal> {
+    pub(super) async fn receive(
+        &self,
+        length: u64,
+        exchange: &mut Exchange,
+    ) -> Result<SnapshotFile, Refusal> {
         exchange.expect_payload(length);
 
         let mut offset = 0;
@@ -462,7 +494,8 @@ impl IncomingFile {
             let path = self.path.clone();
             let chunk_offset = offset;
             let write_job = self.machine.scope().blocking(move || -> io::Result<()> {
-                let slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+                let slices: Vec<IoSlice<'_>> =
+                    pieces.iter().map(|piece| IoSlice::new(piece)).collect();
                 machine.disk().open(&path, true)?.write_at(chunk_offset, &slices)
             });
             write_job.await.map_err(|_| Refusal::Stopping)?.map_err(|error| {
@@ -474,7 +507,8 @@ impl IncomingFile {
 
         let machine = self.machine.clone();
         let path = self.path.clone();
-        let open_job = self.machine.scope().blocking(move || SnapshotFile::open(machine.disk(), &path));
+        let open_job =
+            self.machine.scope().blocking(move || SnapshotFile::open(machine.disk(), &path));
         open_job.await.map_err(|_| Refusal::Stopping)?.map_err(|_| Refusal::StoreFailed)
     }
 }
@@ -493,7 +527,10 @@ impl Drop for IncomingFile {
 }
 
 /// Returns the requests on a stream, up to the first one that is not from `leader`.
-fn appends(receive: ReceiveHalf, leader: NodeId) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send {
+fn appends(
+    receive: ReceiveHalf,
+    leader: NodeId,
+) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send {
     stream::unfold(receive, move |mut receive| async move {
         receive.set_deadline(Instant::now() + STREAM_IDLE);
         let append = receive.receive_message_or_end::<Append>().await.ok()??;
@@ -507,7 +544,9 @@ fn appends(receive: ReceiveHalf, leader: NodeId) -> impl Stream<Item = AppendEnt
 /// Sends a response, and extends the deadline if too little time is left for that.
 async fn reply<T: Serialize>(mut exchange: Exchange, answer: &T) {
     let deadline_min = Instant::now() + REPLY_WAIT_MIN;
-    exchange.set_deadline(exchange.deadline().map_or(deadline_min, |deadline| deadline.max(deadline_min)));
+    exchange.set_deadline(
+        exchange.deadline().map_or(deadline_min, |deadline| deadline.max(deadline_min)),
+    );
     log_lost(exchange.reply(answer).await);
 }
 

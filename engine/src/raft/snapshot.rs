@@ -1,9 +1,10 @@
 //! Snapshot files: the whole metadata state at one log index, with checksums.
 //!
-//! A file is a sequence of frames. Each frame has a length and a CRC32C (both 32-bit little-endian), a kind, and a
-//! payload. The first frame contains the secret of the metadata nodes. Backups begin after it. Then follow the header
-//! with the [`StatePosition`], and pages of key-value pairs, ordered by key. The last frame contains the number of
-//! pairs, so a file without it is incomplete. All functions block the thread.
+//! A file is a sequence of frames. Each frame has a length and a CRC32C (both 32-bit
+//! little-endian), a kind, and a payload. The first frame contains the secret of the metadata
+//! nodes. Backups begin after it. Then follow the header with the [`StatePosition`], and pages of
+//! key-value pairs, ordered by key. The last frame contains the number of pairs, so a file without
+//! it is incomplete. All functions block the thread.
 
 use super::codec::{self, CodecError, LogIdForm, StoredMembershipForm};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
@@ -52,7 +53,8 @@ pub(super) struct StatePosition {
     pub membership: StoredMembership,
     /// The total size of all applied log entries since the start of the cluster, in bytes.
     pub log_bytes: u64,
-    /// The digest of the changes that all applied log entries have made. See [`agreement`](super::agreement).
+    /// The digest of the changes that all applied log entries have made. See
+    /// [`agreement`](super::agreement).
     pub digest: u64,
 }
 
@@ -119,7 +121,12 @@ impl SnapshotWriter {
 
         let StatePosition { last, membership, log_bytes, digest } = position;
         let last = last.map(LogIdForm::from);
-        let header = SnapshotHeader { last, membership: membership.into(), log_bytes: *log_bytes, digest: *digest };
+        let header = SnapshotHeader {
+            last,
+            membership: membership.into(),
+            log_bytes: *log_bytes,
+            digest: *digest,
+        };
         writer.frame(HEADER, &codec::encode(&header))?;
 
         Ok(writer)
@@ -161,7 +168,8 @@ impl SnapshotFile {
         match snapshot.frame_at(0) {
             Ok(Frame { kind: SECRET, end, .. }) => snapshot.header = end,
             Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
-            // The file has no secret: it comes from a backup, or is damaged. Damage shows when the header is read.
+            // The file has no secret: it comes from a backup, or is damaged. Damage shows when the
+            // header is read.
             Ok(_) | Err(_) => {}
         }
 
@@ -176,7 +184,12 @@ impl SnapshotFile {
         }
 
         let SnapshotHeader { last, membership, log_bytes, digest } = codec::decode(&payload)?;
-        Ok(StatePosition { last: last.map(LogId::from), membership: membership.try_into()?, log_bytes, digest })
+        Ok(StatePosition {
+            last: last.map(LogId::from),
+            membership: membership.try_into()?,
+            log_bytes,
+            digest,
+        })
     }
 
     /// Returns the value of [`SECRET_KEY`], or `None` if the snapshot comes from a backup.
@@ -200,7 +213,9 @@ impl SnapshotFile {
                     count += pairs.len() as u64;
                     visit(pairs)?;
                 }
-                END if codec::decode::<u64>(&payload)? == count && offset == self.length => return Ok(()),
+                END if codec::decode::<u64>(&payload)? == count && offset == self.length => {
+                    return Ok(());
+                }
                 _ => return Err(CodecError::Damaged.into()),
             }
         }
@@ -221,7 +236,8 @@ impl SnapshotFile {
 
     /// Reads up to `bytes_max` bytes at `offset`, without interpreting them.
     pub(super) fn read_part(&self, offset: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
-        let remaining_bytes = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let remaining_bytes =
+            usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; remaining_bytes.min(bytes_max)];
         self.read_exactly(offset, &mut bytes)?;
         Ok(bytes)
@@ -277,9 +293,15 @@ impl StateReader for SnapshotFile {
         Ok(self.scan(Bound::Included(key), Bound::Included(key), 1)?.pop().map(|(_, value)| value))
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, StateError> {
         let mut matches = Pairs::new();
-        let is_in_range = |(key, _): &Pair| RangeBounds::<[u8]>::contains(&(start, end), key.as_slice());
+        let is_in_range =
+            |(key, _): &Pair| RangeBounds::<[u8]>::contains(&(start, end), key.as_slice());
 
         let result = self.pages(|pairs| {
             let remaining_count = limit - matches.len();

@@ -1,7 +1,7 @@
 //! Watches the free space on the disks of the metadata nodes.
 //!
-//! A metadata node exits when its disk is full. The leader therefore refuses new uploads early, while a majority of the
-//! nodes still has free space for other changes, such as deletes.
+//! A metadata node exits when its disk is full. The leader therefore refuses new uploads early,
+//! while a majority of the nodes still has free space for other changes, such as deletes.
 
 use super::state_machine::StateMachine;
 use dfs_core::id::NodeId;

@@ -53,7 +53,8 @@ pub struct MemberProgress {
     ///
     /// `None` if the node has not acknowledged any heartbeat of this leader.
     pub silent_ms: Option<u64>,
-    /// True if the metadata node has a vote. A node that lost its log gets its vote back when it has caught up.
+    /// True if the metadata node has a vote. A node that lost its log gets its vote back when it
+    /// has caught up.
     pub votes: bool,
     /// The metadata node's fault, if any. Not responding does not count as a fault.
     pub fault: Option<MemberFault>,
@@ -81,7 +82,8 @@ impl RaftState {
 
     /// Combines openraft's metrics with the state's summary.
     ///
-    /// If openraft has stopped, the state machine's `failure` takes precedence over openraft's own reason.
+    /// If openraft has stopped, the state machine's `failure` takes precedence over openraft's own
+    /// reason.
     pub(super) fn new(
         metrics: &RaftMetrics<TypeConfig>,
         summary: StateSummary,
@@ -98,7 +100,11 @@ impl RaftState {
             cluster: summary.cluster,
             settings: summary.settings,
             level: summary.level,
-            running: metrics.running_state.as_ref().copied().map_err(|fatal| failure.unwrap_or(fatal.into())),
+            running: metrics
+                .running_state
+                .as_ref()
+                .copied()
+                .map_err(|fatal| failure.unwrap_or(fatal.into())),
         }
     }
 }
@@ -115,7 +121,8 @@ impl From<&Fatal<TypeConfig>> for RaftFailure {
 
 /// Returns the addresses of all metadata nodes, ordered by node.
 fn nodes_of(membership: &StoredMembership) -> Vec<NodeAddress> {
-    let mut nodes: Vec<NodeAddress> = membership.nodes().filter_map(|(id, _)| address_of(membership, *id)).collect();
+    let mut nodes: Vec<NodeAddress> =
+        membership.nodes().filter_map(|(id, _)| address_of(membership, *id)).collect();
     nodes.dedup_by_key(|address| address.node);
     nodes
 }
@@ -127,7 +134,8 @@ fn address_of(membership: &StoredMembership, id: MemberId) -> Option<NodeAddress
 
 /// Publishes the engine's state to `states` until Raft stops.
 ///
-/// Receivers are notified only when the state changes, whereas openraft's metrics change with every heartbeat.
+/// Receivers are notified only when the state changes, whereas openraft's metrics change with every
+/// heartbeat.
 pub(super) async fn watch_raft(
     mut metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     mut server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
@@ -154,8 +162,8 @@ pub(super) async fn watch_raft(
             state.running = Err(machine.failure().unwrap_or(RaftFailure::Stopped));
         }
 
-        // Report no leader while this member is withdrawn. openraft then receives no messages or waits for the disk, so
-        // its metrics are stale.
+        // Report no leader while this member is withdrawn. openraft then receives no messages or
+        // waits for the disk, so its metrics are stale.
         if !participation.borrow_and_update().is_usable() {
             state.is_leader = false;
             state.leader = None;
@@ -186,8 +194,8 @@ pub(super) async fn watch_raft(
 
 /// Waits until `metrics` and `server` agree on their common values.
 ///
-/// openraft updates `server` first. Both may change again meanwhile, so they are compared after each change. Returns
-/// false if Raft has stopped.
+/// openraft updates `server` first. Both may change again meanwhile, so they are compared after
+/// each change. Returns false if Raft has stopped.
 async fn wait_until_consistent(
     metrics: &mut WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     server: &mut WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,

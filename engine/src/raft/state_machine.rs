@@ -1,20 +1,24 @@
-//! The replicated metadata state in a key-value store: applies log entries, takes snapshots and installs them.
+//! The replicated metadata state in a key-value store: applies log entries, takes snapshots and
+//! installs them.
 //!
-//! The state is in the store `raft-state-<n>`, and a small pointer file contains the current number *n*. A snapshot is
-//! installed into a new store, which then replaces the current one atomically.
+//! The state is in the store `raft-state-<n>`, and a small pointer file contains the current number
+//! *n*. A snapshot is installed into a new store, which then replaces the current one atomically.
 //!
-//! The store is derived data. If it is damaged, the next start fills a new one from the last snapshot file, and Raft
-//! applies the log after that snapshot. The log is therefore purged only up to a snapshot file that was read back.
+//! The store is derived data. If it is damaged, the next start fills a new one from the last
+//! snapshot file, and Raft applies the log after that snapshot. The log is therefore purged only up
+//! to a snapshot file that was read back.
 //!
-//! Entries are applied in batches, each of which also contains the id of its last entry. Batches are not synced. After
-//! a power failure the state may be older, and is updated from the durable log. Taking a snapshot makes the state
-//! durable before the log is purged.
+//! Entries are applied in batches, each of which also contains the id of its last entry. Batches
+//! are not synced. After a power failure the state may be older, and is updated from the durable
+//! log. Taking a snapshot makes the state durable before the log is purged.
 //!
-//! A snapshot contains the whole state, so a new one is written only after the log has grown by the state's size. This
-//! keeps the cost of snapshots proportional to the log's growth, and the log's size proportional to the state's.
+//! A snapshot contains the whole state, so a new one is written only after the log has grown by the
+//! state's size. This keeps the cost of snapshots proportional to the log's growth, and the log's
+//! size proportional to the state's.
 //!
-//! Entries are applied on one worker thread. Applying is deterministic: if an entry panics, it does so on every
-//! metadata node and after every restart. Such a failure is therefore reported differently from a disk failure.
+//! Entries are applied on one worker thread. Applying is deterministic: if an entry panics, it does
+//! so on every metadata node and after every restart. Such a failure is therefore reported
+//! differently from a disk failure.
 
 mod divergence;
 mod install;
@@ -38,7 +42,9 @@ use crate::disk::Disk;
 use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView};
 use dfs_core::format::FormatLevel;
 use dfs_core::id::ClusterIdentity;
-use dfs_core::meta::{self, HistoryProgress, Outcome, SECRET_KEY, StateError, StateOverlay, StorageNodes};
+use dfs_core::meta::{
+    self, HistoryProgress, Outcome, SECRET_KEY, StateError, StateOverlay, StorageNodes,
+};
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::ClusterTime;
 use dfs_transport::lock::Mutex;
@@ -110,7 +116,8 @@ struct Shared {
     /// Stores that a snapshot has replaced, but that are still being read.
     retired: Mutex<Vec<Arc<StateStore>>>,
     snapshot: Mutex<Option<CurrentSnapshot>>,
-    /// Held while the snapshot file is replaced. That blocks, so async tasks must not take this lock.
+    /// Held while the snapshot file is replaced. That blocks, so async tasks must not take this
+    /// lock.
     replacing: Mutex<()>,
     requests: SnapshotRequests,
     /// The latest digests to compare with those of other metadata nodes.
@@ -194,8 +201,9 @@ impl StateMachine {
 
     /// Takes a snapshot if the state is ahead of the log, which ends at index `last`.
     ///
-    /// This happens if the log lost its end in a failed fsync. openraft then purges the log up to the last applied entry,
-    /// and the snapshot ensures that the state never falls back behind that entry.
+    /// This happens if the log lost its end in a failed fsync. openraft then purges the log up to
+    /// the last applied entry, and the snapshot ensures that the state never falls back behind that
+    /// entry.
     pub(super) async fn snapshot_if_ahead_of_log(&self, last: Option<u64>) -> io::Result<()> {
         if last >= self.applied() {
             return Ok(());
@@ -212,7 +220,8 @@ impl StateMachine {
 
     /// Closes the state's key-value stores.
     ///
-    /// Existing views keep the current store open. The returned weak reference expires when the last one is dropped.
+    /// Existing views keep the current store open. The returned weak reference expires when the
+    /// last one is dropped.
     pub(super) fn close(&self) -> Weak<StateStore> {
         self.0.retired.lock().clear();
         let state = self.0.state.lock().take();
@@ -239,7 +248,8 @@ impl StateMachine {
         let level = self.0.level.clone();
 
         let job = self.0.worker.run(move || {
-            let (answers, summary) = apply(&*state.store, &entries, &old_summary, &level, &mut checkpoints)?;
+            let (answers, summary) =
+                apply(&*state.store, &entries, &old_summary, &level, &mut checkpoints)?;
             Ok((answers, summary, checkpoints))
         });
         let (answers, summary, checkpoints) = job.await?.map_err(|error: ApplyError| {
@@ -248,7 +258,8 @@ impl StateMachine {
             io::Error::other(error)
         })?;
 
-        // Publish the new state before responding, so that a read after an acknowledged write sees that write.
+        // Publish the new state before responding, so that a read after an acknowledged write sees
+        // that write.
         *self.0.checkpoints.lock() = checkpoints;
         self.publish(summary);
         for (responder, answer) in responders.into_iter().zip(answers) {
@@ -267,7 +278,8 @@ impl StateMachine {
     /// Returns the latest digests to compare with those of other metadata nodes.
     pub(super) fn checkpoints(&self) -> Checkpoints {
         let mut checkpoints = self.0.checkpoints.lock().clone();
-        // Add the digest of the last applied entry, because a quiet cluster may not reach the next checkpoint for a long time.
+        // Add the digest of the last applied entry, because a quiet cluster may not reach the next
+        // checkpoint for a long time.
         let summary = self.0.summary.borrow();
         checkpoints.extend(summary.applied.map(|applied| (applied, summary.digest)));
         checkpoints
@@ -278,10 +290,13 @@ impl StateMachine {
         self.current_snapshot().map_or(0, |(_, file)| file.length)
     }
 
-    /// Returns the current snapshot file and the index of its last log entry, or `None` if there is none.
+    /// Returns the current snapshot file and the index of its last log entry, or `None` if there is
+    /// none.
     pub(super) fn current_snapshot(&self) -> Option<(u64, SnapshotFile)> {
         let snapshot = self.0.snapshot.lock();
-        snapshot.as_ref().map(|snapshot| (snapshot.position.last.map_or(0, |last| last.index), snapshot.file.clone()))
+        snapshot.as_ref().map(|snapshot| {
+            (snapshot.position.last.map_or(0, |last| last.index), snapshot.file.clone())
+        })
     }
 
     /// Returns the data directory's format level.
@@ -317,7 +332,9 @@ impl ApplyError {
     fn failure(&self) -> RaftFailure {
         match self {
             ApplyError::Panicked { index } => RaftFailure::EntryPanicked { index: *index },
-            ApplyError::Level(error) => unsupported_level(error).map_or(RaftFailure::Storage, RaftFailure::Level),
+            ApplyError::Level(error) => {
+                unsupported_level(error).map_or(RaftFailure::Storage, RaftFailure::Level)
+            }
             ApplyError::State(_) | ApplyError::Store(_) => RaftFailure::Storage,
         }
     }
@@ -352,7 +369,8 @@ fn apply(
             }
             Payload::Membership(membership) => {
                 let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
-                membership_batch.put(MEMBERSHIP_KEY, codec::encode(&StoredMembershipForm::from(&stored)));
+                membership_batch
+                    .put(MEMBERSHIP_KEY, codec::encode(&StoredMembershipForm::from(&stored)));
                 Ok(Outcome::Tick(()))
             }
         });
@@ -394,8 +412,12 @@ fn apply(
 
 /// Reads the summary of a metadata state.
 ///
-/// The caller must fill in `applied`, `log_bytes` and `digest`, which are not part of the replicated state.
-fn summarise(view: &dyn meta::StateReader, storage_nodes: Arc<StorageNodes>) -> Result<StateSummary, StateError> {
+/// The caller must fill in `applied`, `log_bytes` and `digest`, which are not part of the
+/// replicated state.
+fn summarise(
+    view: &dyn meta::StateReader,
+    storage_nodes: Arc<StorageNodes>,
+) -> Result<StateSummary, StateError> {
     let (cluster, settings) = meta::cluster(view)?.unzip();
     let counters = meta::counters(view)?;
 
@@ -424,7 +446,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
     where
-        S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + openraft::OptionalSend,
+        S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>>
+            + Unpin
+            + openraft::OptionalSend,
     {
         let mut items = Vec::new();
         let mut changes = 0;
@@ -454,8 +478,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         let new_log_bytes = self.0.summary.borrow().log_bytes.saturating_sub(log_bytes);
 
-        // Skip the snapshot of a diverged state unless it is forced. The leader's snapshot can replace this state only if
-        // it is at least as new as this node's own.
+        // Skip the snapshot of a diverged state unless it is forced. The leader's snapshot can
+        // replace this state only if it is at least as new as this node's own.
         if force || (snapshot_is_due(new_log_bytes, snapshot_bytes) && !self.has_diverged()) {
             Some(self.get_snapshot_builder().await)
         } else {
@@ -469,14 +493,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         SnapshotBuilder { machine: self.clone(), state: state.zip(view) }
     }
 
-    async fn install_snapshot(&mut self, _: &SnapshotMeta, snapshot: SnapshotFile) -> Result<(), io::Error> {
+    async fn install_snapshot(
+        &mut self,
+        _: &SnapshotMeta,
+        snapshot: SnapshotFile,
+    ) -> Result<(), io::Error> {
         let machine = self.clone();
         self.0.worker.run(move || machine.install(&snapshot)).await?
     }
 
     async fn get_current_snapshot(
         &mut self,
-    ) -> Result<Option<openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>>, io::Error> {
+    ) -> Result<Option<openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>>, io::Error>
+    {
         Ok(self.0.snapshot.lock().clone().map(CurrentSnapshot::into_openraft))
     }
 }
@@ -496,7 +525,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(
         &mut self,
     ) -> Result<openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
-        let (state, view) = self.state.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
+        let (state, view) =
+            self.state.take().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
         let machine = self.machine.clone();
         let scope = self.machine.scope();
 
@@ -518,7 +548,10 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 /// Writes a state to a temporary snapshot file, and verifies the file by reading it back.
 ///
 /// Returns the file's path and the snapshot. Blocks the thread.
-fn write_snapshot(machine: &StateMachine, view: Arc<dyn KeyValueView>) -> io::Result<(String, CurrentSnapshot)> {
+fn write_snapshot(
+    machine: &StateMachine,
+    view: Arc<dyn KeyValueView>,
+) -> io::Result<(String, CurrentSnapshot)> {
     let position = store::position(&*view).map_err(io::Error::other)?.unwrap_or_default();
     let path = machine.new_temporary_path();
     let secret = view.get(&SECRET_KEY).map_err(io::Error::other)?;

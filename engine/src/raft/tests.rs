@@ -82,8 +82,11 @@ struct ToRaft {
 impl Dispatch for ToRaft {
     fn dispatch(&self, inbound: InboundRequest) {
         if inbound.service == Service::Node {
-            let description = NodeDescription { build: self.build, ..Catalog::default().sample().value };
-            self.world.scope.spawn_request(async move { drop(inbound.exchange.reply(&description).await) });
+            let description =
+                NodeDescription { build: self.build, ..Catalog::default().sample().value };
+            self.world
+                .scope
+                .spawn_request(async move { drop(inbound.exchange.reply(&description).await) });
         } else if let Some(raft) = self.raft.get().cloned() {
             self.world.scope.spawn_request(async move { raft.serve(inbound).await });
         }
@@ -94,25 +97,43 @@ impl Cluster {
     /// Starts the nodes 1 to `count`, and initialises the cluster.
     async fn start(count: u64) -> Cluster {
         let authority = Authority::create(&World::production("authority")).unwrap();
-        let mut cluster =
-            Cluster { authority, directories: BTreeMap::new(), nodes: BTreeMap::new(), build: Build::default() };
+        let mut cluster = Cluster {
+            authority,
+            directories: BTreeMap::new(),
+            nodes: BTreeMap::new(),
+            build: Build::default(),
+        };
         for id in 1..=count {
             cluster.directories.insert(NodeId(id), NodeData::empty());
             cluster.start_node(NodeId(id), ([127, 0, 0, 1], 0).into()).await;
         }
 
         let members = cluster.nodes.iter().map(|(id, node)| (*id, node.address)).collect();
-        cluster.node(1).initialise(members, CLUSTER, ClusterSettings::default(), SECRET).await.unwrap();
+        cluster
+            .node(1)
+            .initialise(members, CLUSTER, ClusterSettings::default(), SECRET)
+            .await
+            .unwrap();
         cluster
     }
 
     fn endpoint(&self, world: &World, role: Role, name: &str, listen: SocketAddr) -> Endpoint {
-        let credentials = self.authority.issue(role, name, Duration::from_secs(3600), world.wall_clock.now()).unwrap();
-        let identity =
-            Identity::from_pem(self.authority.certificate_pem(), &credentials.certificate_pem, &credentials.key_pem)
-                .unwrap();
-        Endpoint::bind(world, identity, EndpointSettings { listen, build: self.build, ..EndpointSettings::default() })
-            .unwrap()
+        let credentials = self
+            .authority
+            .issue(role, name, Duration::from_secs(3600), world.wall_clock.now())
+            .unwrap();
+        let identity = Identity::from_pem(
+            self.authority.certificate_pem(),
+            &credentials.certificate_pem,
+            &credentials.key_pem,
+        )
+        .unwrap();
+        Endpoint::bind(
+            world,
+            identity,
+            EndpointSettings { listen, build: self.build, ..EndpointSettings::default() },
+        )
+        .unwrap()
     }
 
     async fn start_node(&mut self, id: NodeId, listen: SocketAddr) {
@@ -123,13 +144,18 @@ impl Cluster {
         let raft = Arc::new(OnceLock::new());
         world.scope.spawn_transient(
             TaskName::Listener,
-            endpoint.serve(Arc::new(ToRaft { world: world.clone(), raft: raft.clone(), build: self.build })),
+            endpoint.serve(Arc::new(ToRaft {
+                world: world.clone(),
+                raft: raft.clone(),
+                build: self.build,
+            })),
         );
 
         let NodeData { directory, stores } = &self.directories[&id];
         let seeds: Vec<SocketAddr> = self.nodes.values().map(|node| node.address).collect();
         let stores = Arc::new(stores.clone());
-        let handle = open(&world, id, address, &endpoint, directory.path(), stores, &seeds).await.unwrap();
+        let handle =
+            open(&world, id, address, &endpoint, directory.path(), stores, &seeds).await.unwrap();
         let _ = raft.set(handle.clone());
         world.scope.spawn_request(handle.clone().watch_members());
 
@@ -137,7 +163,10 @@ impl Cluster {
     }
 
     /// Kills a node, waits until its address is free again, and returns the address.
-    #[allow(clippy::disallowed_methods, reason = "it asks the operating system whether a socket is closed")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "it asks the operating system whether a socket is closed"
+    )]
     async fn kill(&mut self, id: NodeId) -> SocketAddr {
         let node = self.nodes.remove(&id).unwrap();
         node.world.scope.kill();
@@ -181,7 +210,10 @@ impl Cluster {
 
     async fn wait_for_equal_states(&self) {
         let states = || self.nodes.values().map(|node| bytes(&node.raft)).collect::<Vec<_>>();
-        wait_until("all nodes have the same state", || states().windows(2).all(|pair| pair[0] == pair[1])).await;
+        wait_until("all nodes have the same state", || {
+            states().windows(2).all(|pair| pair[0] == pair[1])
+        })
+        .await;
     }
 }
 
@@ -218,7 +250,9 @@ async fn wait_until(description: &str, mut holds: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, poll).await.unwrap_or_else(|_| panic!("not in time: {description}"));
+    tokio::time::timeout(PATIENCE, poll)
+        .await
+        .unwrap_or_else(|_| panic!("not in time: {description}"));
 }
 
 /// Awaits `future`, and panics if it takes longer than [`PATIENCE`].
@@ -261,7 +295,8 @@ async fn three_nodes_elect_a_leader_that_writes_and_the_others_name_it() {
     assert_eq!(registered(raft), 1);
 
     let members = cluster.nodes.values().map(|node| node.address).collect();
-    let second_attempt = raft.initialise(members_of(members), CLUSTER, ClusterSettings::default(), SECRET).await;
+    let second_attempt =
+        raft.initialise(members_of(members), CLUSTER, ClusterSettings::default(), SECRET).await;
     assert_eq!(second_attempt, Err(InitialiseError::AlreadyInitialised));
 
     for (_, follower) in cluster.nodes.iter().filter(|(id, _)| **id != leader) {
@@ -280,7 +315,8 @@ async fn three_nodes_elect_a_leader_that_writes_and_the_others_name_it() {
     wait_until("the leader knows how far the others are", || {
         let progress = raft.member_progress();
         let last = progress[&leader].matched;
-        progress.len() == 3 && progress.values().all(|member| member.matched == last && member.silent_ms.is_some())
+        progress.len() == 3
+            && progress.values().all(|member| member.matched == last && member.silent_ms.is_some())
     })
     .await;
 }
@@ -338,8 +374,10 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
         .await;
 
         raft.trigger().purge_log(applied).await.unwrap();
-        wait_until("the log is cut", || metrics.borrow_watched().purged.is_some_and(|last| last.index >= applied))
-            .await;
+        wait_until("the log is cut", || {
+            metrics.borrow_watched().purged.is_some_and(|last| last.index >= applied)
+        })
+        .await;
     }
 
     cluster.start_node(follower, address).await;
@@ -363,7 +401,8 @@ async fn a_request_that_is_repeated_while_it_is_written_gets_the_result_of_the_s
     let last = || raft.log_progress().last.unwrap();
     let initial_index = last();
 
-    let results = tokio::join!(raft.write(register(1)), raft.write(register(2)), raft.write(register(1)));
+    let results =
+        tokio::join!(raft.write(register(1)), raft.write(register(2)), raft.write(register(1)));
     assert_eq!(results, (Ok(Incarnation(1)), Ok(Incarnation(1)), Ok(Incarnation(1))));
     assert_eq!(last(), initial_index + 2);
 
@@ -392,7 +431,10 @@ async fn a_leader_without_a_quorum_serves_neither_reads_nor_writes() {
     let refused_at = Instant::now();
     let write = within(raft.write(register(3))).await;
     assert!(matches!(write, Err(Refusal::Unavailable | Refusal::NotLeader { .. })), "{write:?}");
-    assert!(refused_at.elapsed() < Duration::from_secs(1), "a leader that is cut off refuses at once");
+    assert!(
+        refused_at.elapsed() < Duration::from_secs(1),
+        "a leader that is cut off refuses at once"
+    );
     assert_eq!(registered(&raft), 1);
 }
 
@@ -400,7 +442,12 @@ async fn a_leader_without_a_quorum_serves_neither_reads_nor_writes() {
 async fn a_single_node_on_fjall_keeps_everything_over_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::create(&World::production("authority")).unwrap();
-    let cluster = Cluster { authority, directories: BTreeMap::new(), nodes: BTreeMap::new(), build: Build::default() };
+    let cluster = Cluster {
+        authority,
+        directories: BTreeMap::new(),
+        nodes: BTreeMap::new(),
+        build: Build::default(),
+    };
 
     let mut previous_state = None;
     for round in 1..=3 {
@@ -408,7 +455,9 @@ async fn a_single_node_on_fjall_keeps_everything_over_a_restart() {
         let endpoint = cluster.endpoint(&world, Role::Metadata, "1", ([127, 0, 0, 1], 0).into());
         let address: SocketAddr = ([127, 0, 0, 1], 4000).into();
         let stores = Arc::new(FjallStores::new(directory.path()));
-        let raft = open(&world, NodeId(1), address, &endpoint, directory.path(), stores, &[]).await.unwrap();
+        let raft = open(&world, NodeId(1), address, &endpoint, directory.path(), stores, &[])
+            .await
+            .unwrap();
         if let Some(previous_state) = previous_state.take() {
             assert_eq!(bytes(&raft), previous_state);
         } else {
@@ -444,8 +493,15 @@ async fn a_panic_while_applying_is_told_apart_and_ends_raft() {
     let node = &cluster.nodes[&NodeId(1)];
     raft.shutdown().await;
     stores.store("raft-state-0").panics.store(false, Ordering::SeqCst);
-    let restarted_raft =
-        open(&node.world, NodeId(1), node.address, &node.endpoint, directory.path(), Arc::new(stores.clone()), &[]);
+    let restarted_raft = open(
+        &node.world,
+        NodeId(1),
+        node.address,
+        &node.endpoint,
+        directory.path(),
+        Arc::new(stores.clone()),
+        &[],
+    );
     let restarted_raft = restarted_raft.await.unwrap();
     wait_until("the entry is applied after all", || registered(&restarted_raft) == 1).await;
 }
@@ -471,7 +527,9 @@ async fn a_disk_that_fails_ends_raft() {
         levels: Default::default(),
     };
     let raft = RaftEngine::open(open).await.unwrap();
-    raft.initialise(BTreeMap::from([(node, address)]), CLUSTER, ClusterSettings::default(), SECRET).await.unwrap();
+    raft.initialise(BTreeMap::from([(node, address)]), CLUSTER, ClusterSettings::default(), SECRET)
+        .await
+        .unwrap();
 
     machine.fail_syncs();
     assert!(within(raft.write(register(1))).await.is_err());
@@ -483,12 +541,19 @@ async fn only_metadata_nodes_speak_raft_and_only_for_themselves() {
     let cluster = Cluster::start(1).await;
     let vote = codec::VoteForm { term: 99, committed: false, node: 2.into() };
     let ask = AskVote { to: cluster.node(1).local.member(), vote, last: None, transfer: true };
-    let to = Destination { address: cluster.nodes[&NodeId(1)].address, role: Role::Metadata, node: Some(NodeId(1)) };
+    let to = Destination {
+        address: cluster.nodes[&NodeId(1)].address,
+        role: Role::Metadata,
+        node: Some(NodeId(1)),
+    };
 
     for (role, name) in [(Role::Storage, "2"), (Role::Client, "somebody"), (Role::Metadata, "3")] {
         let world = World::production(name);
         let endpoint = cluster.endpoint(&world, role, name, ([127, 0, 0, 1], 0).into());
-        let answer = endpoint.peers().call(&to, ConnectionClass::Control, &ask, Instant::now() + PATIENCE).await;
+        let answer = endpoint
+            .peers()
+            .call(&to, ConnectionClass::Control, &ask, Instant::now() + PATIENCE)
+            .await;
         assert_eq!(answer.err(), Some(CallError::Refused(Refusal::NotPermitted)), "{role:?}");
     }
 

@@ -4,7 +4,9 @@ use super::runtime::ScopedRuntime;
 use dfs_core::id::NodeId;
 use dfs_core::meta::{Entry, Outcome};
 use dfs_core::refusal::Refusal;
-use openraft::type_config::alias::{CommittedLeaderIdOf, EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
+use openraft::type_config::alias::{
+    CommittedLeaderIdOf, EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf,
+};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -13,8 +15,8 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 pub(super) type Applied = Result<Outcome, Refusal>;
 
 openraft::declare_raft_types!(
-    /// The type parameters for openraft: Raft with metadata entries, one leader per term, and tasks in the scope of the
-    /// node.
+    /// The type parameters for openraft: Raft with metadata entries, one leader per term, and tasks
+    /// in the scope of the node.
     pub(super) TypeConfig:
         D = Entry,
         R = Applied,
@@ -34,9 +36,11 @@ pub(super) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 
 /// Identifies a member: a metadata node together with its log.
 ///
-/// A node that lost its log returns as a different member. It has forgotten the old member's votes and acknowledged
-/// entries, so it must not vote in that member's place.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// A node that lost its log returns as a different member. It has forgotten the old member's votes
+/// and acknowledged entries, so it must not vote in that member's place.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub(super) struct MemberId {
     /// The metadata node.
     pub node: NodeId,

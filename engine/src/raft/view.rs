@@ -26,8 +26,12 @@ struct StateSnapshot {
 
 impl StateView {
     /// Takes a snapshot of the state in `store`. If `store` is `None`, every read fails.
-    pub(super) fn new(store: Option<Arc<StateStore>>, storage_nodes: Arc<StorageNodes>) -> StateView {
-        let snapshot = store.map(|store| StateSnapshot { view: store.store.snapshot(), _store: store });
+    pub(super) fn new(
+        store: Option<Arc<StateStore>>,
+        storage_nodes: Arc<StorageNodes>,
+    ) -> StateView {
+        let snapshot =
+            store.map(|store| StateSnapshot { view: store.store.snapshot(), _store: store });
         StateView { snapshot, storage_nodes }
     }
 
@@ -51,7 +55,8 @@ impl StateView {
     }
 
     fn view(&self) -> Result<&dyn KeyValueView, KeyValueError> {
-        let snapshot = self.snapshot.as_ref().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
+        let snapshot =
+            self.snapshot.as_ref().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
         Ok(&*snapshot.view)
     }
 }
@@ -67,7 +72,12 @@ impl StateReader for StateView {
         Ok(self.view()?.get(key)?)
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, StateError> {
         Ok(self.view()?.scan(start, end, limit)?)
     }
 }
@@ -104,7 +114,12 @@ impl StateReader for StoreView<'_> {
         Ok(self.0.get(key)?)
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, StateError> {
         Ok(self.0.scan(start, end, limit)?)
     }
 }

@@ -1,6 +1,8 @@
-//! The messages of the Raft protocol between metadata nodes. Each request names the member that it is for (`to`).
+//! The messages of the Raft protocol between metadata nodes. Each request names the member that it
+//! is for (`to`).
 //!
-//! We define our own versioned messages, because openraft's have no versions and change with its releases.
+//! We define our own versioned messages, because openraft's have no versions and change with its
+//! releases.
 
 use super::agreement::Checkpoints;
 use super::codec::{CodecError, EntryForm, LogIdForm, VoteForm};
@@ -11,7 +13,8 @@ use dfs_core::id::{ClusterIdentity, NodeId};
 use dfs_core::meta::Entry;
 use dfs_core::position::LogPosition;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -47,7 +50,8 @@ pub(super) struct VoteAnswer {
 pub(super) struct Append<E = Entry> {
     pub to: MemberId,
     pub vote: VoteForm,
-    /// The entry before `entries`. In a heartbeat, the last entry that the receiver has acknowledged.
+    /// The entry before `entries`. In a heartbeat, the last entry that the receiver has
+    /// acknowledged.
     pub previous: Option<LogIdForm>,
     committed: Option<LogIdForm>,
     entries: Vec<EntryForm<E>>,
@@ -106,7 +110,8 @@ pub(super) struct ShowTerm {
 
 /// Asks the leader for a snapshot that includes the log entry at `index`.
 ///
-/// The reply is the snapshot's length, followed by its bytes. The leader refuses until it has written such a snapshot.
+/// The reply is the snapshot's length, followed by its bytes. The leader refuses until it has
+/// written such a snapshot.
 #[derive(Serialize, Deserialize)]
 pub(super) struct FetchSnapshot {
     pub index: u64,
@@ -154,16 +159,19 @@ pub(super) struct AppliedPosition {
     pub index: u64,
     /// Identifies the sequence of entries up to `index`.
     ///
-    /// The term is not enough: if a node restored from an older copy votes twice, one term can have two leaders.
+    /// The term is not enough: if a node restored from an older copy votes twice, one term can have
+    /// two leaders.
     pub position: LogPosition,
 }
 
 impl Introduction {
     /// Returns true if the two nodes' logs are known to agree.
     ///
-    /// That is the case if they follow the same leader, and their last applied entries come from the same leadership.
+    /// That is the case if they follow the same leader, and their last applied entries come from
+    /// the same leadership.
     pub(super) fn shares_log_with(&self, other: &Introduction) -> bool {
-        let leadership = |node: &Introduction| node.state.map(|applied| applied.position.leadership);
+        let leadership =
+            |node: &Introduction| node.state.map(|applied| applied.position.leadership);
         self.log.vote == other.log.vote && leadership(self) == leadership(other)
     }
 
@@ -270,7 +278,11 @@ impl TryFrom<Append> for AppendEntriesRequest<TypeConfig> {
             vote: append.vote.into(),
             prev_log_id: append.previous.map(LogId::from),
             leader_commit: append.committed.map(LogId::from),
-            entries: append.entries.into_iter().map(EntryForm::into_entry).collect::<Result<_, _>>()?,
+            entries: append
+                .entries
+                .into_iter()
+                .map(EntryForm::into_entry)
+                .collect::<Result<_, _>>()?,
         })
     }
 }
@@ -307,6 +319,10 @@ impl From<TransferLeaderRequest<TypeConfig>> for TransferLeadership {
 
 impl From<TransferLeadership> for TransferLeaderRequest<TypeConfig> {
     fn from(transfer: TransferLeadership) -> Self {
-        TransferLeaderRequest::new(transfer.from.into(), transfer.to, transfer.last.map(LogId::from))
+        TransferLeaderRequest::new(
+            transfer.from.into(),
+            transfer.to,
+            transfer.last.map(LogId::from),
+        )
     }
 }

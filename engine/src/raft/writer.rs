@@ -24,7 +24,8 @@ const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How long new entries wait to be appended as one batch.
 ///
 /// With slow disks or long distances, several batches are in flight at once.
-const PROPOSAL_WAITS: BatchWaits = BatchWaits { turn: Duration::from_millis(5), items: Duration::from_millis(2) };
+const PROPOSAL_WAITS: BatchWaits =
+    BatchWaits { turn: Duration::from_millis(5), items: Duration::from_millis(2) };
 /// How often a waiting write checks that this metadata node still leads with a quorum.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A write times out if no entry is applied for this long. It may still be applied later.
@@ -46,24 +47,36 @@ impl LogWriter {
 
     /// Writes a command to the replicated log, and returns its outcome once it is applied here.
     ///
-    /// If an equal command (apart from the chosen storage nodes) is already in flight, waits for that one instead.
-    pub(super) async fn write<C: LogCommand>(&self, caller: Caller, command: C) -> Result<C::Outcome, Refusal> {
+    /// If an equal command (apart from the chosen storage nodes) is already in flight, waits for
+    /// that one instead.
+    pub(super) async fn write<C: LogCommand>(
+        &self,
+        caller: Caller,
+        command: C,
+    ) -> Result<C::Outcome, Refusal> {
         C::outcome(self.write_proposal(caller, command.into()).await?).ok_or(Refusal::Internal)
     }
 
     /// Like [`LogWriter::write`], for a command of any type.
-    pub(super) async fn write_proposal(&self, caller: Caller, command: Proposal) -> Result<Outcome, Refusal> {
-        let key_user = if audit::is_enabled() { Box::pin(self.key_user(&caller)).await } else { None };
+    pub(super) async fn write_proposal(
+        &self,
+        caller: Caller,
+        command: Proposal,
+    ) -> Result<Outcome, Refusal> {
+        let key_user =
+            if audit::is_enabled() { Box::pin(self.key_user(&caller)).await } else { None };
 
         let entry = {
             let state = self.local.states.borrow();
             self.local.check_leads(&state)?;
 
             let time = self.local.clock.read(state.term, state.cluster_time);
-            let mut entry = Entry::new(time, self.local.clock.leadership(state.term), caller, command);
+            let mut entry =
+                Entry::new(time, self.local.clock.leadership(state.term), caller, command);
             entry.set_wall_time(self.wall_clock.now(), state.level);
 
-            // Refuse an entry above the cluster's format level, which members with an older build could not decode.
+            // Refuse an entry above the cluster's format level, which members with an older build
+            // could not decode.
             entry.check_level(state.level)?;
             entry
         };
@@ -73,10 +86,12 @@ impl LogWriter {
         // Propose the entry, unless this is a retry of a request that is still pending.
         let (write, sender) = self.writes.join(entry.request_digest())?;
         if let Some(sender) = sender {
-            // The entry stays in the log's queue until its result is known, even if the caller stops waiting.
+            // The entry stays in the log's queue until its result is known, even if the caller
+            // stops waiting.
             let raft = self.local.raft();
             let audited = AuditedChange::of(&entry, key_user);
-            self.proposals.add(QueuedWrite { entry, audited, sender }, |writes| propose(raft, writes));
+            self.proposals
+                .add(QueuedWrite { entry, audited, sender }, |writes| propose(raft, writes));
         }
 
         self.result_of(write).await
@@ -89,7 +104,12 @@ impl LogWriter {
         }
 
         let caller = caller.clone();
-        self.local.read_local(move |view| Access::of(view, &caller).map(|access| access.user().to_owned())).await.ok()
+        self.local
+            .read_local(move |view| {
+                Access::of(view, &caller).map(|access| access.user().to_owned())
+            })
+            .await
+            .ok()
     }
 
     /// Checks that this node is the leader, and that a quorum acknowledged it recently.
@@ -100,7 +120,8 @@ impl LogWriter {
 
     /// Checks that a quorum recently acknowledged an entry or a heartbeat.
     fn check_quorum(&self) -> Result<(), Refusal> {
-        // Count commits too, because members with busy disks acknowledge entries instead of heartbeats.
+        // Count commits too, because members with busy disks acknowledge entries instead of
+        // heartbeats.
         let has_quorum = self.writes.has_committed_within(QUORUM_SILENCE_MAX)
             || has_quorum(&self.local.raft().metrics().borrow_watched());
         if has_quorum { Ok(()) } else { Err(Refusal::Unavailable) }
@@ -137,14 +158,18 @@ impl LogWriter {
     }
 
     /// Implements [`RaftHandle::confirm_position`](super::RaftHandle::confirm_position).
-    pub(super) async fn confirm_position(&self, witness: NodeName, position: LogPosition) -> Result<(), Refusal> {
+    pub(super) async fn confirm_position(
+        &self,
+        witness: NodeName,
+        position: LogPosition,
+    ) -> Result<(), Refusal> {
         self.check_history()?;
         if self.local.read_local(move |view| meta::has_position(view, position)).await? {
             return Ok(());
         }
 
-        // The local state may lag, so check again through the log. If the position is still missing, this command marks
-        // the metadata as outdated.
+        // The local state may lag, so check again through the log. If the position is still
+        // missing, this command marks the metadata as outdated.
         if self.write(Caller::Cluster, ConfirmPosition { witness, position }).await? {
             return Ok(());
         }

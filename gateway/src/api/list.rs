@@ -1,6 +1,7 @@
 //! The allowlist of operations. The gateway refuses anything that is not listed here.
 //!
-//! If a parameter, header or element is listed, the operation must either honour it or refuse its value.
+//! If a parameter, header or element is listed, the operation must either honour it or refuse its
+//! value.
 
 use super::Payload::{Form, Json, Nothing, Object, Xml};
 use super::xml::element;
@@ -36,7 +37,8 @@ pub(super) const GUARDED_HEADERS: Names =
     &["content-range", "if-match", "if-modified-since", "if-none-match", "if-unmodified-since"];
 
 /// The fields that sign a form.
-pub(super) const SIGNED_FORM_FIELDS: Names = &["x-amz-algorithm", "x-amz-credential", "x-amz-signature"];
+pub(super) const SIGNED_FORM_FIELDS: Names =
+    &["x-amz-algorithm", "x-amz-credential", "x-amz-signature"];
 
 /// Parameters that are not subresources, even if they have no value.
 ///
@@ -68,8 +70,13 @@ const CHECKSUM: Names = &[
 const CHUNKED: Names = &["x-amz-decoded-content-length", "x-amz-trailer"];
 const ETAG_CONDITION: Names = &["if-match", "if-none-match"];
 const BYPASS: Names = &["x-amz-bypass-governance-retention"];
-const ACL: Names =
-    &["x-amz-acl", "x-amz-grant-full-control", "x-amz-grant-read", "x-amz-grant-read-acp", "x-amz-grant-write-acp"];
+const ACL: Names = &[
+    "x-amz-acl",
+    "x-amz-grant-full-control",
+    "x-amz-grant-read",
+    "x-amz-grant-read-acp",
+    "x-amz-grant-write-acp",
+];
 /// The write grant, which only PutObjectAcl and the ACL of a bucket accept.
 const GRANT_WRITE: Names = &["x-amz-grant-write"];
 const PROPERTIES: Names = &[
@@ -90,7 +97,8 @@ const SOURCE_CONDITION: Names = &[
 /// The headers that choose whether a copy keeps or replaces the source's attributes.
 ///
 /// The annotation directive has no effect, because objects have no annotations here.
-const DIRECTIVES: Names = &["x-amz-metadata-directive", "x-amz-object-annotation-directive", "x-amz-tagging-directive"];
+const DIRECTIVES: Names =
+    &["x-amz-metadata-directive", "x-amz-object-annotation-directive", "x-amz-tagging-directive"];
 /// Headers that some clients repeat in every request of a multipart upload.
 ///
 /// They describe the whole upload, so one request acts on them and the others ignore them.
@@ -114,7 +122,8 @@ const COMPLETION_XML: &Element = &element!(CompleteMultipartUpload [
 const CORS_XML: &Element = &element!(CORSConfiguration [
     CORSRule [AllowedHeader AllowedMethod AllowedOrigin ExposeHeader ID MaxAgeSeconds]
 ]);
-const DELETE_XML: &Element = &element!(Delete [Object [ETag Key LastModifiedTime Size VersionId] Quiet]);
+const DELETE_XML: &Element =
+    &element!(Delete [Object [ETag Key LastModifiedTime Size VersionId] Quiet]);
 const HOLD_XML: &Element = &element!(LegalHold[Status]);
 /// The lifecycle rules. Transitions are listed only so that their refusal can give a reason.
 const LIFECYCLE_XML: &Element = &element!(LifecycleConfiguration [
@@ -131,8 +140,7 @@ const LIFECYCLE_XML: &Element = &element!(LifecycleConfiguration [
         Transition [Date Days StorageClass]
     ]
 ]);
-const LOCKING_XML: &Element =
-    &element!(ObjectLockConfiguration [ObjectLockEnabled Rule [DefaultRetention [Days Mode Years]]]);
+const LOCKING_XML: &Element = &element!(ObjectLockConfiguration [ObjectLockEnabled Rule [DefaultRetention [Days Mode Years]]]);
 const RETENTION_XML: &Element = &element!(Retention [Mode RetainUntilDate]);
 pub(crate) const TAGGING_XML: &Element = &element!(Tagging [TagSet [Tag [Key Value]]]);
 const VERSIONING_XML: &Element = &element!(VersioningConfiguration [MfaDelete Status]);
@@ -154,7 +162,12 @@ const fn reads(name: &'static str, parameters: Names) -> Operation {
 }
 
 /// Describes a modifying operation.
-const fn changes(name: &'static str, parameters: Names, headers: &'static [Names], body: Payload) -> Operation {
+const fn changes(
+    name: &'static str,
+    parameters: Names,
+    headers: &'static [Names],
+    body: Payload,
+) -> Operation {
     Operation { name, parameters, effect: Effect::Changes { headers, body } }
 }
 

@@ -93,21 +93,29 @@ async fn route(method: &str, target: &str, headers: &[&str]) -> Option<&'static 
 
     let mut request = http::Request::builder().method(method).uri(target);
     for name in headers {
-        let is_condition = ["if-match", "if-none-match", "x-amz-if-match-size"].contains(&&*name.to_lowercase());
+        let is_condition =
+            ["if-match", "if-none-match", "x-amz-if-match-size"].contains(&&*name.to_lowercase());
         request = request.header(*name, if is_condition { "1" } else { "" });
     }
 
     let response = service.build().call(request.body(s3s::Body::empty()).unwrap()).await.unwrap();
     let operation = *recorder.0.lock();
-    assert!(operation.is_some() || response.status() == 501, "{method} {target}: {}", response.status());
+    assert!(
+        operation.is_some() || response.status() == 501,
+        "{method} {target}: {}",
+        response.status()
+    );
     operation
 }
 
 impl ModelOperation {
     /// Routes a request that has the required members and `extra_member`.
     async fn route(&self, extra_member: Option<&Member>) -> Option<&'static Operation> {
-        let members = || self.members.iter().filter(|member| member.is_required).chain(extra_member);
-        let names = |place| members().filter(move |member| member.place == place).map(|member| member.name.as_str());
+        let members =
+            || self.members.iter().filter(|member| member.is_required).chain(extra_member);
+        let names = |place| {
+            members().filter(move |member| member.place == place).map(|member| member.name.as_str())
+        };
 
         let target = self.uri.replace("{Bucket}", "bucket").replace("{Key+}", "key");
         let mut target = target.replace("WriteGetObjectResponse", "bucket");
@@ -127,9 +135,13 @@ impl ModelOperation {
                 let start: String = path().map(|name| format!("<{name}>")).collect();
                 let end: String = path().rev().map(|name| format!("</{name}>")).collect();
                 // Try "1" as well as empty text, because a numeric element cannot be empty.
-                ["", "1"].iter().any(|text| XmlDocument::read(format!("{start}{text}{end}").as_bytes(), root).is_ok())
+                ["", "1"].iter().any(|text| {
+                    XmlDocument::read(format!("{start}{text}{end}").as_bytes(), root).is_ok()
+                })
             }
-            (Place::Xml, Payload::Nothing | Payload::Object | Payload::Form | Payload::Json) => false,
+            (Place::Xml, Payload::Nothing | Payload::Object | Payload::Form | Payload::Json) => {
+                false
+            }
             (Place::Header | Place::Querystring, _) => {
                 self.route(Some(member)).await.is_some_and(|routed| routed.name == operation.name)
             }
@@ -141,9 +153,15 @@ impl ModelOperation {
 fn botocore_model() -> Option<Vec<ModelOperation>> {
     let python = |program| Command::new("python3").args(["-c", program]).output();
     if !python("import botocore").is_ok_and(|output| output.status.success()) {
-        assert!(std::env::var_os("CI").is_none_or(|ci| ci != "true"), "no test is skipped with CI=true: install boto3");
+        assert!(
+            std::env::var_os("CI").is_none_or(|ci| ci != "true"),
+            "no test is skipped with CI=true: install boto3"
+        );
         // Write to stderr directly, because the test harness hides the output of `eprintln!`.
-        let _ = writeln!(std::io::stderr(), "skipped the comparison with the S3 model: python3 lacks boto3");
+        let _ = writeln!(
+            std::io::stderr(),
+            "skipped the comparison with the S3 model: python3 lacks boto3"
+        );
         return None;
     }
 
@@ -160,8 +178,11 @@ async fn each_operation_of_botocore_runs_as_itself_with_what_is_listed_or_is_ref
     let mut served_names = BTreeSet::from(["PostObject"]);
 
     for definition in &model {
-        let alias = ALIASES.iter().find(|(alias, _)| *alias == definition.name).map(|(_, name)| *name);
-        let listed_name = Operation::named(alias.unwrap_or(&definition.name)).ok().map(|operation| operation.name);
+        let alias =
+            ALIASES.iter().find(|(alias, _)| *alias == definition.name).map(|(_, name)| *name);
+        let listed_name = Operation::named(alias.unwrap_or(&definition.name))
+            .ok()
+            .map(|operation| operation.name);
         let routed = definition.route(None).await;
         assert_eq!(routed.map(|operation| operation.name), listed_name, "{}", definition.name);
 
@@ -172,23 +193,30 @@ async fn each_operation_of_botocore_runs_as_itself_with_what_is_listed_or_is_ref
 
         served_names.insert(operation.name);
         for member in &definition.members {
-            let is_refused = REFUSED.iter().any(|prefix| format!("{}/", member.name).starts_with(prefix));
+            let is_refused =
+                REFUSED.iter().any(|prefix| format!("{}/", member.name).starts_with(prefix));
             if definition.accepts(operation, member).await == is_refused {
                 mismatches.push(format!("{} {}", definition.name, member.name));
             }
         }
     }
 
-    assert!(mismatches.is_empty(), "these are either both listed and refused, or neither: {mismatches:#?}");
+    assert!(
+        mismatches.is_empty(),
+        "these are either both listed and refused, or neither: {mismatches:#?}"
+    );
     assert_eq!(served_names, OPERATIONS.iter().map(|operation| operation.name).collect());
 }
 
 #[test]
 fn the_list_has_the_implemented_operations_and_each_document_reaches_its_operation() {
-    let listed = OPERATIONS.iter().filter(|operation| !matches!(operation.payload(), Payload::Form));
     let listed =
-        listed.map(|operation| (format!("{}Input", operation.name), matches!(operation.payload(), Payload::Xml(_))));
-    let implemented = IMPLEMENTED.iter().map(|(input, document)| ((*input).to_owned(), !document.is_empty()));
+        OPERATIONS.iter().filter(|operation| !matches!(operation.payload(), Payload::Form));
+    let listed = listed.map(|operation| {
+        (format!("{}Input", operation.name), matches!(operation.payload(), Payload::Xml(_)))
+    });
+    let implemented =
+        IMPLEMENTED.iter().map(|(input, document)| ((*input).to_owned(), !document.is_empty()));
     assert_eq!(listed.collect::<BTreeSet<_>>(), implemented.collect());
 }
 
@@ -196,14 +224,22 @@ fn the_list_has_the_implemented_operations_and_each_document_reaches_its_operati
 fn every_change_refuses_an_unknown_parameter_or_header_and_every_read_an_unknown_subresource() {
     for operation in OPERATIONS {
         let refuses = |query: &str, header: &'static str| {
-            let headers = HeaderMap::from_iter([(header.try_into().unwrap(), "1".try_into().unwrap())]);
-            let outcome = Operation::of(operation.name, &Query::of(&format!("/?{query}").parse().unwrap()), &headers);
+            let headers =
+                HeaderMap::from_iter([(header.try_into().unwrap(), "1".try_into().unwrap())]);
+            let outcome = Operation::of(
+                operation.name,
+                &Query::of(&format!("/?{query}").parse().unwrap()),
+                &headers,
+            );
             outcome.is_err_and(|error| *error.code() == S3ErrorCode::NotImplemented)
         };
         let name = operation.name;
         let is_change = matches!(operation.effect, Effect::Changes { .. });
 
-        assert!(!refuses("x-id=Any", "x-amz-user-agent") && !refuses("", "x-amzn-trace-id"), "{name}");
+        assert!(
+            !refuses("x-id=Any", "x-amz-user-agent") && !refuses("", "x-amzn-trace-id"),
+            "{name}"
+        );
         assert!(refuses("newFeature", "accept") && refuses("new-feature=", "accept"), "{name}");
         assert!(refuses("", "x-amz-server-side-encryption-customer-key"), "{name}");
 
@@ -240,7 +276,8 @@ async fn an_incomplete_request_is_not_taken_for_a_simpler_one() {
 /// The AWS Common Runtime repeats the caller's headers in each request of a multipart copy.
 #[tokio::test]
 async fn the_steps_of_a_multipart_copy_accept_the_headers_of_the_whole_copy() {
-    let common_headers = ["x-amz-metadata-directive", "x-amz-copy-source-if-match", "x-amz-checksum-algorithm"];
+    let common_headers =
+        ["x-amz-metadata-directive", "x-amz-copy-source-if-match", "x-amz-checksum-algorithm"];
     for (method, query, source) in [
         ("POST", "uploads", None),
         ("PUT", "uploadId=1&partNumber=1", Some("x-amz-copy-source")),
@@ -248,6 +285,9 @@ async fn the_steps_of_a_multipart_copy_accept_the_headers_of_the_whole_copy() {
         ("DELETE", "uploadId=1", None),
     ] {
         let headers: Vec<_> = common_headers.into_iter().chain(source).collect();
-        assert!(route(method, &format!("/bucket/key?{query}"), &headers).await.is_some(), "{method} {query}");
+        assert!(
+            route(method, &format!("/bucket/key?{query}"), &headers).await.is_some(),
+            "{method} {query}"
+        );
     }
 }

@@ -1,6 +1,8 @@
 //! Reads an XML body, and refuses any content that the operation does not support.
 //!
-//! s3s silently drops CDATA sections, text between elements, attributes and some unknown elements. That is dangerous: a lifecycle rule that loses its prefix applies to the whole bucket. So this module rewrites the document with only known elements and plain text, and s3s parses the result.
+//! s3s silently drops CDATA sections, text between elements, attributes and some unknown elements.
+//! That is dangerous: a lifecycle rule that loses its prefix applies to the whole bucket. So this
+//! module rewrites the document with only known elements and plain text, and s3s parses the result.
 
 use quick_xml::Reader;
 use quick_xml::escape::resolve_xml_entity;
@@ -55,7 +57,8 @@ impl XmlDocument {
         let mut reader = Reader::from_str(source);
         reader.config_mut().expand_empty_elements = true;
 
-        let mut writer = DocumentWriter { root: Some(root), open: Vec::new(), output: String::new() };
+        let mut writer =
+            DocumentWriter { root: Some(root), open: Vec::new(), output: String::new() };
         loop {
             match reader.read_event().map_err(malformed)? {
                 Event::Start(start) | Event::Empty(start) => writer.begin(&start)?,
@@ -97,8 +100,9 @@ impl DocumentWriter {
             Some(parent) => (parent.children.iter().find(|child| child.name == name), parent.name),
             None => (self.root.take().filter(|root| root.name == name), "this request"),
         };
-        let element =
-            schema.ok_or_else(|| malformed(format_args!("the element {name} is not supported in {parent_name}")))?;
+        let element = schema.ok_or_else(|| {
+            malformed(format_args!("the element {name} is not supported in {parent_name}"))
+        })?;
 
         // Keep the type of a grantee, drop namespace declarations, and refuse other attributes.
         self.output.extend(["<", element.name]);
@@ -108,9 +112,17 @@ impl DocumentWriter {
             let value = &attribute.value;
             let is_grantee_type = element.name == "Grantee" && key == TYPE_ATTRIBUTE;
             if is_grantee_type && value.iter().all(u8::is_ascii_alphabetic) {
-                self.output.extend([" ", TYPE_ATTRIBUTE, "=\"", &String::from_utf8_lossy(value), "\""]);
+                self.output.extend([
+                    " ",
+                    TYPE_ATTRIBUTE,
+                    "=\"",
+                    &String::from_utf8_lossy(value),
+                    "\"",
+                ]);
             } else if attribute.key.as_namespace_binding().is_none() {
-                return Err(malformed(format_args!("the attribute {key} is not supported in {name}")));
+                return Err(malformed(format_args!(
+                    "the attribute {key} is not supported in {name}"
+                )));
             }
         }
         self.output.push('>');
@@ -125,9 +137,12 @@ impl DocumentWriter {
 
         if NUMBERS.contains(name) {
             // The element's text follows the last tag in the output.
-            let tag_and_text = self.output.rsplit_once('<').and_then(|(_, tail)| tail.split_once('>'));
+            let tag_and_text =
+                self.output.rsplit_once('<').and_then(|(_, tail)| tail.split_once('>'));
             if tag_and_text.is_none_or(|(_, text)| text.parse::<i64>().is_err()) {
-                return Err(malformed(format_args!("{name} must be a whole number, without a unit")));
+                return Err(malformed(format_args!(
+                    "{name} must be a whole number, without a unit"
+                )));
             }
         }
 
@@ -139,10 +154,14 @@ impl DocumentWriter {
     fn add_text(&mut self, text: &str) -> S3Result<()> {
         match self.open.last() {
             Some(element) if element.children.is_empty() => {
-                self.output.push_str(&text.replace('&', "&amp;").replace('<', "&lt;").replace('\r', "&#13;"));
+                self.output.push_str(
+                    &text.replace('&', "&amp;").replace('<', "&lt;").replace('\r', "&#13;"),
+                );
             }
             _ if text.trim_ascii().is_empty() => {}
-            Some(element) => return Err(malformed(format_args!("{} has elements, and no text", element.name))),
+            Some(element) => {
+                return Err(malformed(format_args!("{} has elements, and no text", element.name)));
+            }
             None => return Err(malformed("it has text outside of its root")),
         }
         Ok(())
@@ -156,13 +175,18 @@ fn resolve(reference: &BytesRef<'_>) -> S3Result<String> {
     }
 
     let name = reference.decode().map_err(malformed)?;
-    resolve_xml_entity(&name).map(str::to_owned).ok_or_else(|| malformed(format_args!("the entity {name} is unknown")))
+    resolve_xml_entity(&name)
+        .map(str::to_owned)
+        .ok_or_else(|| malformed(format_args!("the entity {name} is unknown")))
 }
 
 /// Refuses a declared encoding other than UTF-8, unless the document is plain ASCII.
 fn check_encoding(declaration: &BytesDecl<'_>, source: &str) -> S3Result<()> {
-    let Some(encoding) = declaration.encoding().transpose().map_err(malformed)? else { return Ok(()) };
-    let is_utf8 = ["utf-8", "utf8"].iter().any(|name| encoding.eq_ignore_ascii_case(name.as_bytes()));
+    let Some(encoding) = declaration.encoding().transpose().map_err(malformed)? else {
+        return Ok(());
+    };
+    let is_utf8 =
+        ["utf-8", "utf8"].iter().any(|name| encoding.eq_ignore_ascii_case(name.as_bytes()));
     if is_utf8 || source.is_ascii() { Ok(()) } else { Err(malformed("its encoding is not UTF-8")) }
 }
 
@@ -170,8 +194,12 @@ fn check_encoding(declaration: &BytesDecl<'_>, source: &str) -> S3Result<()> {
 ///
 /// The cause can quote the request, so it is truncated and stripped of control characters.
 fn malformed(cause: impl Display) -> S3Error {
-    let cause: String =
-        cause.to_string().chars().filter(|character| !character.is_control()).take(CAUSE_CHARACTERS_MAX).collect();
+    let cause: String = cause
+        .to_string()
+        .chars()
+        .filter(|character| !character.is_control())
+        .take(CAUSE_CHARACTERS_MAX)
+        .collect();
     s3_error!(MalformedXML, "the XML is refused: {cause}")
 }
 
@@ -183,7 +211,9 @@ mod tests {
     const RULE: &Element = &element!(Rule [Filter [Prefix] Grantee [ID] Days]);
 
     fn read(source: &str) -> Result<String, S3ErrorCode> {
-        XmlDocument::read(source.as_bytes(), RULE).map(|document| document.0).map_err(|error| error.code().clone())
+        XmlDocument::read(source.as_bytes(), RULE)
+            .map(|document| document.0)
+            .map_err(|error| error.code().clone())
     }
 
     #[test]
@@ -194,9 +224,13 @@ mod tests {
             ("<![CDATA[&amp;<]]]]><![CDATA[>]]>&amp;", "&amp;amp;&lt;]]>&amp;"),
             (" a\r\nb\r<![CDATA[\r\n]]>&#13; ", " a\nb\n\n&#13; "),
         ] {
-            let start = "\u{feff}<?xml version='1.0' encoding='UTF-8'?>\n<Rule xmlns='urn:any'>\n  <Filter>";
+            let start = "\u{feff}<?xml version='1.0' encoding='UTF-8'?>\n<Rule xmlns='urn:any'>\n  \
+                 <Filter>";
             let document = read(&format!("{start}<Prefix>{written}</Prefix></Filter>\n</Rule>\n"));
-            assert_eq!(document, Ok(format!("<Rule><Filter><Prefix>{text}</Prefix></Filter></Rule>")));
+            assert_eq!(
+                document,
+                Ok(format!("<Rule><Filter><Prefix>{text}</Prefix></Filter></Rule>"))
+            );
         }
 
         let grantee = read("<Rule><Grantee xmlns:xsi='urn:any' xsi:type='Group'/></Rule>");
@@ -224,7 +258,8 @@ mod tests {
             "<Rule><Filter><Prefix>&tmp;</Prefix></Filter></Rule>",
             "<Rule xmlns:s3='urn:any'><s3:Filter/></Rule>",
             "<!DOCTYPE Rule [<!ATTLIST Filter Prefix CDATA 'tmp/'>]><Rule><Filter/></Rule>",
-            "<?xml version='1.0' encoding='ISO-8859-1'?><Rule><Filter><Prefix>Ã¤</Prefix></Filter></Rule>",
+            "<?xml version='1.0' \
+             encoding='ISO-8859-1'?><Rule><Filter><Prefix>Ã¤</Prefix></Filter></Rule>",
             "<Rule/><Rule/>",
             "<Rule/>tmp/",
             "<Rule><Filter></Rule>",

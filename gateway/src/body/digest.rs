@@ -46,7 +46,8 @@ impl BodyHasher {
 }
 
 fn parse_algorithm(name: &str) -> S3Result<ChecksumAlgorithm> {
-    checksum::parse(name).ok_or_else(|| s3_error!(NotImplemented, "the checksum {name:?} is not supported"))
+    checksum::parse(name)
+        .ok_or_else(|| s3_error!(NotImplemented, "the checksum {name:?} is not supported"))
 }
 
 /// Returns a header's value, or an empty string if it is not printable ASCII.
@@ -61,14 +62,16 @@ impl ExpectedDigests {
         for (name, value) in headers {
             match name.as_str().strip_prefix(CHECKSUM_PREFIX) {
                 None | Some("algorithm" | "mode" | "type") => {}
-                Some(name) => checksums.push((parse_algorithm(name)?, StatedChecksum::InHeader(value.clone()))),
+                Some(name) => checksums
+                    .push((parse_algorithm(name)?, StatedChecksum::InHeader(value.clone()))),
             }
         }
 
         if let Some(trailer) = headers.get("x-amz-trailer") {
             let name = text(trailer).to_ascii_lowercase();
             let name = name.strip_prefix(CHECKSUM_PREFIX);
-            let name = name.ok_or_else(|| s3_error!(InvalidRequest, "only a checksum can be a trailer"))?;
+            let name =
+                name.ok_or_else(|| s3_error!(InvalidRequest, "only a checksum can be a trailer"))?;
             checksums.push((parse_algorithm(name)?, StatedChecksum::InTrailer));
         }
 
@@ -77,9 +80,12 @@ impl ExpectedDigests {
         }
 
         // A request without a checksum value can still ask for one to be computed.
-        let sdk_algorithm =
-            headers.get("x-amz-sdk-checksum-algorithm").map(|name| parse_algorithm(text(name))).transpose()?;
-        let checksum = checksums.pop().or(sdk_algorithm.map(|algorithm| (algorithm, StatedChecksum::Nowhere)));
+        let sdk_algorithm = headers
+            .get("x-amz-sdk-checksum-algorithm")
+            .map(|name| parse_algorithm(text(name)))
+            .transpose()?;
+        let checksum =
+            checksums.pop().or(sdk_algorithm.map(|algorithm| (algorithm, StatedChecksum::Nowhere)));
         Ok(ExpectedDigests { checksum, ..ExpectedDigests::without_checksum(headers)? })
     }
 
@@ -91,18 +97,30 @@ impl ExpectedDigests {
         });
 
         let sha256 = headers.get("x-amz-content-sha256").map(text);
-        let sha256 = sha256.filter(|text| *text != "UNSIGNED-PAYLOAD" && !text.starts_with("STREAMING-"));
+        let sha256 =
+            sha256.filter(|text| *text != "UNSIGNED-PAYLOAD" && !text.starts_with("STREAMING-"));
 
-        Ok(ExpectedDigests { md5: md5.transpose()?, sha256: sha256.map(str::to_ascii_lowercase), checksum: None })
+        Ok(ExpectedDigests {
+            md5: md5.transpose()?,
+            sha256: sha256.map(str::to_ascii_lowercase),
+            checksum: None,
+        })
     }
 
     /// Requires a checksum with this algorithm. It is computed if the request states none.
-    pub(super) fn with_algorithm(mut self, required: Option<ChecksumAlgorithm>) -> S3Result<ExpectedDigests> {
+    pub(super) fn with_algorithm(
+        mut self,
+        required: Option<ChecksumAlgorithm>,
+    ) -> S3Result<ExpectedDigests> {
         let Some(required) = required else { return Ok(self) };
 
         let (algorithm, _) = self.checksum.get_or_insert((required, StatedChecksum::Nowhere));
         if *algorithm != required {
-            return Err(s3_error!(InvalidRequest, "the upload needs {} checksums", checksum::name(required)));
+            return Err(s3_error!(
+                InvalidRequest,
+                "the upload needs {} checksums",
+                checksum::name(required)
+            ));
         }
         Ok(self)
     }
@@ -117,8 +135,14 @@ impl ExpectedDigests {
     }
 
     /// Verifies the digests of the whole body against the request, and returns them.
-    pub(crate) fn check(&self, hasher: BodyHasher, trailers: Option<&HeaderMap>) -> S3Result<Digests> {
-        let sha256 = hasher.sha256.map(|sha| sha.finish().iter().map(|byte| format!("{byte:02x}")).collect());
+    pub(crate) fn check(
+        &self,
+        hasher: BodyHasher,
+        trailers: Option<&HeaderMap>,
+    ) -> S3Result<Digests> {
+        let sha256 = hasher
+            .sha256
+            .map(|sha| sha.finish().iter().map(|byte| format!("{byte:02x}")).collect());
         if sha256 != self.sha256 {
             return Err(super::sha256_mismatch());
         }
@@ -140,7 +164,10 @@ impl ExpectedDigests {
     ) -> S3Result<Option<ObjectChecksum>> {
         let expects_trailer = matches!(self.checksum, Some((_, StatedChecksum::InTrailer)));
         if trailers.map_or(0, HeaderMap::len) > usize::from(expects_trailer) {
-            return Err(s3_error!(InvalidRequest, "the body has a trailer that x-amz-trailer does not name"));
+            return Err(s3_error!(
+                InvalidRequest,
+                "the body has a trailer that x-amz-trailer does not name"
+            ));
         }
 
         let (Some((algorithm, location)), Some(hasher)) = (&self.checksum, hasher) else {
@@ -149,14 +176,17 @@ impl ExpectedDigests {
         let name = checksum::header(*algorithm);
         let value = hasher.finish();
 
-        let expected_value = match location {
-            StatedChecksum::Nowhere => None,
-            StatedChecksum::InHeader(value) => Some(value),
-            StatedChecksum::InTrailer => {
-                let trailer = trailers.and_then(|trailers| trailers.get(name));
-                Some(trailer.ok_or_else(|| s3_error!(IncompleteBody, "the trailer {name} is missing"))?)
-            }
-        };
+        let expected_value =
+            match location {
+                StatedChecksum::Nowhere => None,
+                StatedChecksum::InHeader(value) => Some(value),
+                StatedChecksum::InTrailer => {
+                    let trailer = trailers.and_then(|trailers| trailers.get(name));
+                    Some(trailer.ok_or_else(|| {
+                        s3_error!(IncompleteBody, "the trailer {name} is missing")
+                    })?)
+                }
+            };
         if let Some(expected_value) = expected_value
             && checksum::decode(*algorithm, text(expected_value)).as_ref() != Some(&value)
         {

@@ -15,7 +15,8 @@ use std::task::{Context, Poll, ready};
 
 /// Returns a response body that streams the bytes of `reader`.
 ///
-/// It waits for the first piece, so an unreadable object still gets an S3 error response. If a later read fails, the server closes the connection before it has sent `Content-Length` bytes.
+/// It waits for the first piece, so an unreadable object still gets an S3 error response. If a
+/// later read fails, the server closes the connection before it has sent `Content-Length` bytes.
 pub(crate) async fn response_body(
     mut reader: FileReader,
     permit: TransferPermit,
@@ -62,14 +63,20 @@ impl Stream for ObjectBytes {
             Some(first) => Ok(Some(first)),
             None => ready!(pin!(self.reader.next_up_to(PIECE_BYTES)).poll(cx)),
         };
-        let next = next.inspect_err(|error| tracing::warn!(%error, "a read failed; breaking the connection"))?;
+        let next = next.inspect_err(
+            |error| tracing::warn!(%error, "a read failed; breaking the connection"),
+        )?;
 
-        Poll::Ready(next.map(|bytes| Ok(Bytes::from_owner(ReservedPiece { bytes, _permit: self.permit.clone() }))))
+        Poll::Ready(next.map(|bytes| {
+            Ok(Bytes::from_owner(ReservedPiece { bytes, _permit: self.permit.clone() }))
+        }))
     }
 }
 
 impl ByteStream for ObjectBytes {
     fn remaining_length(&self) -> RemainingLength {
-        RemainingLength::new_exact(self.first.as_ref().map_or(0, Bytes::len) + self.reader.remaining() as usize)
+        RemainingLength::new_exact(
+            self.first.as_ref().map_or(0, Bytes::len) + self.reader.remaining() as usize,
+        )
     }
 }

@@ -1,6 +1,7 @@
 //! Rewrites an `aws-chunked` body to bound the size of the chunks, which s3s buffers whole.
 //!
-//! Unsigned chunks are split into pieces, because some SDKs send a whole object as one chunk. A signed chunk cannot be split, so it has a maximum size and must reserve memory.
+//! Unsigned chunks are split into pieces, because some SDKs send a whole object as one chunk. A
+//! signed chunk cannot be split, so it has a maximum size and must reserve memory.
 
 use super::input::InputReader;
 use crate::body::incomplete;
@@ -34,10 +35,24 @@ pub(super) struct ChunkFilter {
 
 impl ChunkFilter {
     /// Creates a filter for a body whose chunks add up to `length` bytes.
-    pub(super) fn new(reader: InputReader, context: Context, is_signed: bool, length: u64) -> ChunkFilter {
+    pub(super) fn new(
+        reader: InputReader,
+        context: Context,
+        is_signed: bool,
+        length: u64,
+    ) -> ChunkFilter {
         let ready = VecDeque::new();
         let memory = None;
-        ChunkFilter { reader, context, is_signed, unannounced: length, unread: 0, is_in_trailer: false, ready, memory }
+        ChunkFilter {
+            reader,
+            context,
+            is_signed,
+            unannounced: length,
+            unread: 0,
+            is_in_trailer: false,
+            ready,
+            memory,
+        }
     }
 
     /// Returns the next bytes of the rewritten body, or an empty buffer at its end.
@@ -68,10 +83,15 @@ impl ChunkFilter {
         }
 
         if self.is_signed && size > SIGNED_CHUNK_BYTES_MAX as u64 {
-            return Err(s3_error!(EntityTooLarge, "a signed chunk may have {SIGNED_CHUNK_BYTES_MAX} bytes"));
+            return Err(s3_error!(
+                EntityTooLarge,
+                "a signed chunk may have {SIGNED_CHUNK_BYTES_MAX} bytes"
+            ));
         }
         if self.is_signed && size > PIECE_BYTES as u64 {
-            self.memory = Some(self.context.gateway().signed_chunks.take(self.context.user(), size as u32).await?);
+            self.memory = Some(
+                self.context.gateway().signed_chunks.take(self.context.user(), size as u32).await?,
+            );
         }
 
         self.unannounced -= size;
@@ -89,7 +109,11 @@ impl ChunkFilter {
     async fn read_piece(&mut self) -> S3Result<()> {
         let length = self.unread.min(PIECE_BYTES as u64) as usize;
         // Read full pieces of a signed chunk: s3s buffers them all, so they must not be tiny.
-        let piece = if self.is_signed { self.reader.exactly(length).await? } else { self.reader.up_to(length).await? };
+        let piece = if self.is_signed {
+            self.reader.exactly(length).await?
+        } else {
+            self.reader.up_to(length).await?
+        };
         self.unread -= piece.len() as u64;
         if piece.is_empty() {
             return Err(incomplete());

@@ -1,6 +1,8 @@
 //! Reads a POST form: streams its file, and handles the fields that s3s ignores.
 //!
-//! A form's signature is one of its fields. So the fields are read before authentication, and the file only after it. s3s checks the signature and the policy on a copy of the form that has a placeholder for the file.
+//! A form's signature is one of its fields. So the fields are read before authentication, and the
+//! file only after it. s3s checks the signature and the policy on a copy of the form that has a
+//! placeholder for the file.
 
 use super::RequestInput;
 use super::input::InputReader;
@@ -79,7 +81,14 @@ impl Form {
         }
 
         let sizes = allowed_file_sizes(policy.as_ref());
-        Ok(Form { fields: rest.split_to(start), rest, delimiter, sizes, length: length - start as u64, extras })
+        Ok(Form {
+            fields: rest.split_to(start),
+            rest,
+            delimiter,
+            sizes,
+            length: length - start as u64,
+            extras,
+        })
     }
 
     /// Returns a copy of the form for s3s, with zeros in place of the file.
@@ -109,7 +118,11 @@ impl Form {
     }
 
     /// Checks the fields, and completes `input` with the real file and the fields s3s ignores.
-    pub(crate) fn apply(&self, body: &Arc<RequestInput>, input: &mut PostObjectInput) -> S3Result<()> {
+    pub(crate) fn apply(
+        &self,
+        body: &Arc<RequestInput>,
+        input: &mut PostObjectInput,
+    ) -> S3Result<()> {
         self.extras.apply(input)?;
 
         let mut size = SizeHint::default();
@@ -138,7 +151,9 @@ fn allowed_file_sizes(policy: Option<&PostPolicy>) -> RangeInclusive<u64> {
 /// `field_count` is the number of parts before the file. See RFC 2046, section 5.1.1.
 fn find_file(form: &[u8], field_count: usize) -> Option<(Bytes, usize)> {
     const CRLF: &[u8] = b"\r\n";
-    let skip_past = |offset: usize, text: &[u8]| Some(offset + memmem::find(&form[offset..], text)? + text.len());
+    let skip_past = |offset: usize, text: &[u8]| {
+        Some(offset + memmem::find(&form[offset..], text)? + text.len())
+    };
 
     // The first line is the boundary, which also separates all later parts.
     let boundary_start = if form.starts_with(CRLF) { CRLF.len() } else { 0 };
@@ -214,7 +229,10 @@ impl FormFile {
 }
 
 fn malformed() -> S3Error {
-    s3_error!(MalformedPOSTRequest, "the form is malformed, or has over {FORM_FIELDS_BYTES_MAX} bytes before its file")
+    s3_error!(
+        MalformedPOSTRequest,
+        "the form is malformed, or has over {FORM_FIELDS_BYTES_MAX} bytes before its file"
+    )
 }
 
 /// Returns the field name and the file name in a part's headers (RFC 7578, section 4.2).
@@ -242,14 +260,18 @@ fn parse_disposition(head: &str) -> Option<(&str, Option<&str>)> {
 ///
 /// s3s checks only the first type, but browsers use the last.
 fn check_content_types(types: &str, policy: &str) -> S3Result<()> {
-    let policy = PostPolicy::from_base64(policy).map_err(|cause| s3_error!(InvalidPolicyDocument, "{cause}"))?;
+    let policy = PostPolicy::from_base64(policy)
+        .map_err(|cause| s3_error!(InvalidPolicyDocument, "{cause}"))?;
 
     for condition in &policy.conditions {
         if let PostPolicyCondition::StartsWith { field, prefix } = condition
             && field == "content-type"
             && !types.split(',').all(|item| item.trim_ascii_start().starts_with(prefix))
         {
-            return Err(s3_error!(AccessDenied, "the form does not meet a condition of its policy"));
+            return Err(s3_error!(
+                AccessDenied,
+                "the form does not meet a condition of its policy"
+            ));
         }
     }
     Ok(())
@@ -272,7 +294,8 @@ impl FormExtras {
             match name.to_ascii_lowercase().as_str() {
                 "file" => {
                     // Some browsers send the whole path.
-                    let file_name = path.and_then(|path| path.rsplit(['/', '\\']).next()).map(str::to_owned);
+                    let file_name =
+                        path.and_then(|path| path.rsplit(['/', '\\']).next()).map(str::to_owned);
                     return Some(FormExtras { count, file_name, ..extras });
                 }
                 _ if value.contains(boundary) => return None,
@@ -293,13 +316,23 @@ impl FormExtras {
     /// Checks the expiration in the policy of a form with Signature Version 2.
     fn check_version_2_expiration(&self, policy: &PostPolicy, now: WallTime) -> S3Result<()> {
         // Refuse a space between the date and the time, as Amazon S3 does. s3s accepts it.
-        let text = self.policy.as_ref().and_then(|policy| STANDARD.decode(policy).ok()).unwrap_or_default();
+        let text = self
+            .policy
+            .as_ref()
+            .and_then(|policy| STANDARD.decode(policy).ok())
+            .unwrap_or_default();
         let document: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
         if document["expiration"].as_str().is_some_and(|time| time.contains(' ')) {
-            return Err(s3_error!(InvalidPolicyDocument, "the expiration has the form 2026-11-22T08:30:00Z"));
+            return Err(s3_error!(
+                InvalidPolicyDocument,
+                "the expiration has the form 2026-11-22T08:30:00Z"
+            ));
         }
 
-        super::check_expiry(time::OffsetDateTime::from(policy.expiration.clone()).unix_timestamp(), now)
+        super::check_expiry(
+            time::OffsetDateTime::from(policy.expiration.clone()).unix_timestamp(),
+            now,
+        )
     }
 
     /// Checks the fields, and adds the file name, the ACL and the tags to `input`.
@@ -324,10 +357,13 @@ impl FormExtras {
 
         // Convert the tags from XML to the query string format of `x-amz-tagging`.
         if let Some(document) = &self.tagging {
-            let tags = XmlDocument::read(document.as_bytes(), TAGGING_XML)?.parse::<Tagging>()?.tag_set;
-            let encode =
-                |text: Option<String>| utf8_percent_encode(&text.unwrap_or_default(), NON_ALPHANUMERIC).to_string();
-            let pairs = tags.into_iter().map(|tag| format!("{}={}", encode(tag.key), encode(tag.value)));
+            let tags =
+                XmlDocument::read(document.as_bytes(), TAGGING_XML)?.parse::<Tagging>()?.tag_set;
+            let encode = |text: Option<String>| {
+                utf8_percent_encode(&text.unwrap_or_default(), NON_ALPHANUMERIC).to_string()
+            };
+            let pairs =
+                tags.into_iter().map(|tag| format!("{}={}", encode(tag.key), encode(tag.value)));
             input.tagging = Some(pairs.collect::<Vec<_>>().join("&"));
         }
 

@@ -1,6 +1,7 @@
 //! Feeds a request body from the connection to s3s, with limits on size and time.
 //!
-//! s3s replaces a body's errors with its own. So the original error is kept here, and becomes the response.
+//! s3s replaces a body's errors with its own. So the original error is kept here, and becomes the
+//! response.
 
 use super::chunk::ChunkFilter;
 use super::form::FormFile;
@@ -70,7 +71,10 @@ impl RequestInput {
             length: body.size_hint().exact(),
             has_ended: body.is_end_stream().into(),
             received: AtomicU64::new(0),
-            state: Mutex::new(InputState { body: Some((body, Bytes::new())), ..InputState::default() }),
+            state: Mutex::new(InputState {
+                body: Some((body, Bytes::new())),
+                ..InputState::default()
+            }),
         })
     }
 
@@ -115,7 +119,12 @@ impl RequestInput {
     }
 
     /// Returns a body that starts reading when first polled, and saves its error in `fault`.
-    fn lazy_body(self: &Arc<Self>, framing: Framing, form: Option<Form>, size: SizeHint) -> s3s::Body {
+    fn lazy_body(
+        self: &Arc<Self>,
+        framing: Framing,
+        form: Option<Form>,
+        size: SizeHint,
+    ) -> s3s::Body {
         let stream = BodyStream { input: Arc::clone(self), framing, form, flow: None };
         let pieces = try_unfold(stream, |mut stream| async move {
             match stream.next().await {
@@ -133,14 +142,19 @@ impl RequestInput {
 
     /// Takes the body for reading. Fails if another reader took it and did not put it back.
     pub(super) fn reader(self: &Arc<Self>) -> S3Result<InputReader> {
-        let (body, rest) =
-            self.state.lock().body.take().ok_or_else(|| s3_error!(InternalError, "the body was read twice"))?;
+        let (body, rest) = self
+            .state
+            .lock()
+            .body
+            .take()
+            .ok_or_else(|| s3_error!(InternalError, "the body was read twice"))?;
         Ok(InputReader { input: Arc::clone(self), body, rest })
     }
 
     /// Starts reading the body in the way its operation needs. Fails unless it was admitted.
     async fn begin(self: &Arc<Self>, framing: Framing, form: Option<Form>) -> S3Result<BodyFlow> {
-        let (context, usage) = self.state.lock().usage.take().ok_or_else(|| s3_error!(AccessDenied))?;
+        let (context, usage) =
+            self.state.lock().usage.take().ok_or_else(|| s3_error!(AccessDenied))?;
         let mut reader = self.reader()?;
 
         match (usage, framing) {
@@ -148,8 +162,12 @@ impl RequestInput {
                 Ok(BodyFlow::Chunked(ChunkFilter::new(reader, context, is_signed, length)))
             }
             (BodyUse::Object, _) => Ok(BodyFlow::Plain(reader)),
-            (_, Framing::Chunked { .. }) => Err(s3_error!(NotImplemented, "only objects and parts can be aws-chunked")),
-            (BodyUse::Form, _) => Ok(BodyFlow::Form(Box::new(FormFile::new(form.ok_or_else(incomplete)?, reader)))),
+            (_, Framing::Chunked { .. }) => {
+                Err(s3_error!(NotImplemented, "only objects and parts can be aws-chunked"))
+            }
+            (BodyUse::Form, _) => {
+                Ok(BodyFlow::Form(Box::new(FormFile::new(form.ok_or_else(incomplete)?, reader))))
+            }
             (BodyUse::Document(expected, root), _) => {
                 let document = self.read_document(&context, &mut reader, expected?, root).await?;
                 Ok(BodyFlow::Document(document))
@@ -159,7 +177,8 @@ impl RequestInput {
 
     /// Reads a whole body into memory, and verifies its digests.
     ///
-    /// With a `root`, it also checks the body as XML, and keeps the result for [`RequestInput::document_of`].
+    /// With a `root`, it also checks the body as XML, and keeps the result for
+    /// [`RequestInput::document_of`].
     async fn read_document(
         &self,
         context: &Context,
@@ -169,7 +188,10 @@ impl RequestInput {
     ) -> S3Result<Bytes> {
         let length = self.length.unwrap_or(0);
         if length > DOCUMENT_BYTES_MAX as u64 {
-            return Err(s3_error!(MaxMessageLengthExceeded, "the body may have {DOCUMENT_BYTES_MAX} bytes"));
+            return Err(s3_error!(
+                MaxMessageLengthExceeded,
+                "the body may have {DOCUMENT_BYTES_MAX} bytes"
+            ));
         }
         let permit = context.reserve_whole(length * DOCUMENT_GROWTH).await?;
         self.state.lock().permit = Some(permit);
@@ -246,7 +268,10 @@ impl Body for GuardedBody {
     type Data = Bytes;
     type Error = io::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut task::Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         self.pieces.poll_next_unpin(cx).map_ok(|piece| {
             if let Some(length) = self.size.exact() {
                 self.size.set_exact(length.saturating_sub(piece.len() as u64));
@@ -285,7 +310,9 @@ impl InputReader {
             let frame = timeout(STALL, next).await.map_err(|_| too_slow())?;
             let frame = frame.transpose().map_err(|_| incomplete())?;
 
-            self.input.has_ended.store(frame.is_none() || self.body.is_end_stream(), Ordering::Relaxed);
+            self.input
+                .has_ended
+                .store(frame.is_none() || self.body.is_end_stream(), Ordering::Relaxed);
             self.rest = frame.and_then(|frame| frame.into_data().ok()).unwrap_or_default();
             self.input.received.fetch_add(self.rest.len() as u64, Ordering::Relaxed);
         }
@@ -314,7 +341,8 @@ impl InputReader {
         let mut line = Vec::new();
         while !line.ends_with(CRLF) {
             // Never read past the line: take only one byte unless a line feed is already buffered.
-            let length = self.rest.iter().take(max).position(|byte| *byte == b'\n').map_or(1, |end| end + 1);
+            let length =
+                self.rest.iter().take(max).position(|byte| *byte == b'\n').map_or(1, |end| end + 1);
             let bytes = self.up_to(length).await?;
             if bytes.is_empty() || line.len() + bytes.len() > max + CRLF.len() {
                 return Err(incomplete());
@@ -339,7 +367,11 @@ impl InputReader {
         let bytes = self.buffer(self.length().unwrap_or(0) as usize).await?;
 
         // More bytes can follow only if the request has no `Content-Length`.
-        if self.up_to(1).await?.is_empty() { Ok(bytes) } else { Err(s3_error!(MissingContentLength)) }
+        if self.up_to(1).await?.is_empty() {
+            Ok(bytes)
+        } else {
+            Err(s3_error!(MissingContentLength))
+        }
     }
 
     /// Leaves the rest of the body to the next reader.

@@ -1,7 +1,7 @@
 //! Accepts requests with headers that other S3 servers tolerate but s3s cannot parse.
 //!
-//! The signature covers the headers as they were sent. So s3s gets such a request twice: first only to check its signature, and
-//! then without the signature, and with headers that it can parse.
+//! The signature covers the headers as they were sent. So s3s gets such a request twice: first only
+//! to check its signature, and then without the signature, and with headers that it can parse.
 
 use super::{Query, VERSION_2_PARAMETERS};
 use crate::api::PRESIGNED_HEADERS;
@@ -16,9 +16,16 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 /// The headers that are stored with an object, whatever their values.
-const STORED_HEADERS: [&str; 6] =
-    ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
-const COPY_DATES: [&str; 2] = ["x-amz-copy-source-if-modified-since", "x-amz-copy-source-if-unmodified-since"];
+const STORED_HEADERS: [&str; 6] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+];
+const COPY_DATES: [&str; 2] =
+    ["x-amz-copy-source-if-modified-since", "x-amz-copy-source-if-unmodified-since"];
 
 /// A request extension with the original values of stored headers that are hidden from s3s.
 #[derive(Clone, Debug, Default)]
@@ -30,10 +37,13 @@ pub(crate) struct CheckedTrailers(pub(crate) Option<s3s::TrailingHeaders>);
 
 /// Converts stored headers and user metadata from Latin-1 to UTF-8.
 ///
-/// Python clients send Latin-1, but sign UTF-8. Returns the original values of the converted stored headers.
+/// Python clients send Latin-1, but sign UTF-8. Returns the original values of the converted stored
+/// headers.
 pub(crate) fn transcode(headers: &mut HeaderMap) -> VerbatimHeaders {
     let mut originals = HeaderMap::new();
-    for (name, value) in headers.iter_mut().filter(|(_, value)| str::from_utf8(value.as_bytes()).is_err()) {
+    for (name, value) in
+        headers.iter_mut().filter(|(_, value)| str::from_utf8(value.as_bytes()).is_err())
+    {
         let text: String = value.as_bytes().iter().copied().map(char::from).collect();
         let is_stored = STORED_HEADERS.contains(&name.as_str());
         if let Ok(utf8_value) = HeaderValue::try_from(text)
@@ -84,13 +94,17 @@ enum HeaderFix {
 /// Returns each header that s3s would refuse, with its fix.
 fn header_fixes(head: &Parts) -> Vec<(HeaderName, HeaderFix)> {
     let is_read = head.method == Method::GET || head.method == Method::HEAD;
-    head.headers.iter().filter_map(|(name, value)| Some((name.clone(), header_fix(name, value, is_read)?))).collect()
+    head.headers
+        .iter()
+        .filter_map(|(name, value)| Some((name.clone(), header_fix(name, value, is_read)?)))
+        .collect()
 }
 
 /// Returns the fix for one header, or `None` to leave the header as it is.
 fn header_fix(name: &HeaderName, value: &HeaderValue, is_read: bool) -> Option<HeaderFix> {
     let text = value.to_str().ok();
-    let is_date = || text.is_some_and(|text| Timestamp::parse(TimestampFormat::HttpDate, text).is_ok());
+    let is_date =
+        || text.is_some_and(|text| Timestamp::parse(TimestampFormat::HttpDate, text).is_ok());
     let is_range = || text.is_some_and(|text| Range::parse(text).is_ok());
     let date_fix = || text.and_then(normalize_date).map(HeaderFix::Replace);
     let is_date_condition = name == IF_MODIFIED_SINCE || name == IF_UNMODIFIED_SINCE;
@@ -98,9 +112,12 @@ fn header_fix(name: &HeaderName, value: &HeaderValue, is_read: bool) -> Option<H
     match name.as_str() {
         "expires" if !is_date() => Some(HeaderFix::Remove),
         name if STORED_HEADERS.contains(&name) && text.is_none() => Some(HeaderFix::Remove),
-        // A server may ignore a range, and must ignore an invalid date: RFC 9110, sections 14.2 and 13.1.3.
+        // A server may ignore a range, and must ignore an invalid date: RFC 9110, sections 14.2 and
+        // 13.1.3.
         _ if is_read && name == RANGE && !is_range() => Some(HeaderFix::Remove),
-        _ if is_read && is_date_condition && !is_date() => Some(date_fix().unwrap_or(HeaderFix::Remove)),
+        _ if is_read && is_date_condition && !is_date() => {
+            Some(date_fix().unwrap_or(HeaderFix::Remove))
+        }
         name if COPY_DATES.contains(&name) && !is_date() => date_fix(),
         _ => None,
     }
@@ -112,7 +129,10 @@ fn header_fix(name: &HeaderName, value: &HeaderValue, is_read: bool) -> Option<H
 fn normalize_date(text: &str) -> Option<HeaderValue> {
     let time: SystemTime = match httpdate::parse_http_date(text) {
         Ok(time) => time,
-        Err(_) => time::OffsetDateTime::from(Timestamp::parse(TimestampFormat::DateTime, text).ok()?).into(),
+        Err(_) => {
+            time::OffsetDateTime::from(Timestamp::parse(TimestampFormat::DateTime, text).ok()?)
+                .into()
+        }
     };
     if time < SystemTime::UNIX_EPOCH {
         return None;
@@ -143,19 +163,23 @@ pub(crate) fn without_signature(head: &Parts, originals: &VerbatimHeaders) -> Pa
     new_head.headers.remove(http::header::AUTHORIZATION);
     new_head.extensions.insert(VerbatimHeaders(verbatim));
 
-    // Remove from the query the signature, the parameters that the guard copied into headers, and the non-ASCII overrides.
+    // Remove from the query the signature, the parameters that the guard copied into headers, and
+    // the non-ASCII overrides.
     let overrides = overrides(head);
     let is_presigned = Query::of(&head.uri).is_presigned();
     let is_dropped = |name: &str| {
         let is_signature = name.to_ascii_lowercase().starts_with("x-amz-")
             || VERSION_2_PARAMETERS.contains(&name)
             || PRESIGNED_HEADERS.contains(&name);
-        let is_override = name.strip_prefix("response-").is_some_and(|name| overrides.contains_key(name));
+        let is_override =
+            name.strip_prefix("response-").is_some_and(|name| overrides.contains_key(name));
         (is_presigned && is_signature) || is_override
     };
     if let Some(query) = head.uri.query() {
-        let pairs: Vec<&str> =
-            query.split('&').filter(|pair| !pair.split('=').next().is_some_and(is_dropped)).collect();
+        let pairs: Vec<&str> = query
+            .split('&')
+            .filter(|pair| !pair.split('=').next().is_some_and(is_dropped))
+            .collect();
         let rest = pairs.join("&");
         new_head.uri = format!("{}?{rest}", head.uri.path()).parse().unwrap_or(new_head.uri);
     }

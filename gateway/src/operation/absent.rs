@@ -1,7 +1,8 @@
 //! The bucket settings that this gateway does not support.
 //!
-//! Tools such as Terraform read all settings of a bucket, and stop at `NotImplemented`. So reading one of these reports that it is
-//! not set, and deleting it succeeds. Setting it is `NotImplemented`. Like the other settings, they need `manage`.
+//! Tools such as Terraform read all settings of a bucket, and stop at `NotImplemented`. So reading
+//! one of these reports that it is not set, and deleting it succeeds. Setting it is
+//! `NotImplemented`. Like the other settings, they need `manage`.
 
 use super::Operations;
 use crate::context::Context;
@@ -66,7 +67,13 @@ impl Operations {
         &self,
         request: S3Request<dto::GetBucketWebsiteInput>,
     ) -> S3Result<S3Response<dto::GetBucketWebsiteOutput>> {
-        not_configured(Context::of(&request)?, &request.input.bucket, "NoSuchWebsiteConfiguration", "website").await
+        not_configured(
+            Context::of(&request)?,
+            &request.input.bucket,
+            "NoSuchWebsiteConfiguration",
+            "website",
+        )
+        .await
     }
 
     pub(super) async fn get_bucket_accelerate_configuration(
@@ -136,7 +143,12 @@ impl Operations {
 }
 
 /// Checks that the signer may manage the bucket, then reports the setting as not found.
-async fn not_configured<O>(context: Context, bucket: &str, code: &'static str, setting: &str) -> S3Result<O> {
+async fn not_configured<O>(
+    context: Context,
+    bucket: &str,
+    code: &'static str,
+    setting: &str,
+) -> S3Result<O> {
     context.bucket_details(bucket).await?;
     Err(error::custom(code, StatusCode::NOT_FOUND, format_args!("the bucket has no {setting}")))
 }

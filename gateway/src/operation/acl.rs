@@ -2,7 +2,8 @@
 //!
 //! A bucket's ACL is the list of grants on its directory, excluding the grants from its policy.
 //!
-//! An object has no ACL of its own. Reading it returns the bucket's ACL, and setting it succeeds only if that would change nothing.
+//! An object has no ACL of its own. Reading it returns the bucket's ACL, and setting it succeeds
+//! only if that would change nothing.
 
 mod grant;
 
@@ -12,7 +13,9 @@ use super::version::{Lookup, OpenedVersion};
 use super::{Operations, key};
 use crate::context::Context;
 use crate::error;
-use dfs_core::wire::metadata::{ANONYMOUS, BucketAcl, BucketChange, EVERYONE, FoundBucket, Principal, Right, Rights};
+use dfs_core::wire::metadata::{
+    ANONYMOUS, BucketAcl, BucketChange, EVERYONE, FoundBucket, Principal, Right, Rights,
+};
 use dfs_core::wire::metadata::{BucketDetails, ObjectKey, OpenObject, PartRange, Signer};
 use s3s::S3ErrorCode;
 use s3s::dto::{self, ObjectCannedACL};
@@ -61,7 +64,11 @@ impl Operations {
         let details = context.bucket_details(&input.bucket).await?;
 
         // Open the object only to check that it exists and is readable.
-        OpenedVersion::open(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
+        OpenedVersion::open(
+            &context,
+            Lookup::new(&input.bucket, &input.key, input.version_id.as_deref()),
+        )
+        .await?;
 
         let grants = Some(grant::show(&details.acl));
         let owner = Some(owner(&details.info.owner));
@@ -84,7 +91,11 @@ impl Operations {
         };
 
         // Open the object only to check that it exists and is readable.
-        OpenedVersion::open(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
+        OpenedVersion::open(
+            &context,
+            Lookup::new(&input.bucket, &input.key, input.version_id.as_deref()),
+        )
+        .await?;
 
         match acl_in_body(headers, input.access_control_policy.as_ref())? {
             Some(document) => {
@@ -100,7 +111,9 @@ impl Operations {
 
 /// Refuses ACL headers for an object unless they match the access that already applies.
 ///
-/// A canned ACL must agree with the existing grants on whether the public can read the object. Grant headers must list all of the bucket's grants, which only a caller with `manage` may see. Without ACL headers, no request goes to the leader.
+/// A canned ACL must agree with the existing grants on whether the public can read the object.
+/// Grant headers must list all of the bucket's grants, which only a caller with `manage` may see.
+/// Without ACL headers, no request goes to the leader.
 pub(super) async fn check_object_acl(
     context: &Context,
     bucket: &str,
@@ -116,14 +129,14 @@ pub(super) async fn check_object_acl(
 
     let Some(canned) = headers.canned else { return Ok(()) };
     let FoundBucket { info, public, .. } = context.find_bucket(bucket).await?;
-    let anybody_reads =
-        group_can_read(&public, ANONYMOUS) || is_public(context, key::parse(info.directory, key)?).await?;
+    let anybody_reads = group_can_read(&public, ANONYMOUS)
+        || is_public(context, key::parse(info.directory, key)?).await?;
     let users_read = group_can_read(&public, EVERYONE);
 
     let changes_nothing = match canned {
-        ObjectCannedACL::PRIVATE | ObjectCannedACL::BUCKET_OWNER_READ | ObjectCannedACL::BUCKET_OWNER_FULL_CONTROL => {
-            !anybody_reads && !users_read
-        }
+        ObjectCannedACL::PRIVATE
+        | ObjectCannedACL::BUCKET_OWNER_READ
+        | ObjectCannedACL::BUCKET_OWNER_FULL_CONTROL => !anybody_reads && !users_read,
         ObjectCannedACL::AUTHENTICATED_READ => users_read && !anybody_reads,
         // In S3, `WRITE` on an object allows nothing.
         ObjectCannedACL::PUBLIC_READ | ObjectCannedACL::PUBLIC_READ_WRITE => anybody_reads,
@@ -136,7 +149,14 @@ pub(super) async fn check_object_acl(
 /// Returns true if an anonymous request may read this object, whether or not it exists.
 async fn is_public(context: &Context, key: ObjectKey) -> S3Result<bool> {
     let open = OpenObject { key, version: None, parts: PartRange::default(), locates: false };
-    match context.client().signed_by(Signer::Anonymous).objects().open(&open).await.map_err(error::of_client) {
+    match context
+        .client()
+        .signed_by(Signer::Anonymous)
+        .objects()
+        .open(&open)
+        .await
+        .map_err(error::of_client)
+    {
         Ok(_) => Ok(true),
         Err(error) if *error.code() == S3ErrorCode::NoSuchKey => Ok(true),
         Err(error) if *error.code() == S3ErrorCode::AccessDenied => Ok(false),
@@ -147,12 +167,18 @@ async fn is_public(context: &Context, key: ObjectKey) -> S3Result<bool> {
 /// Returns the grants of an XML ACL, and checks that the owner keeps all rights.
 ///
 /// An owner whose user was removed has no grant, and needs none.
-fn parse_document(document: &dto::AccessControlPolicy, details: &BucketDetails) -> S3Result<BucketAcl> {
+fn parse_document(
+    document: &dto::AccessControlPolicy,
+    details: &BucketDetails,
+) -> S3Result<BucketAcl> {
     let acl = grant::parse_document(document, &details.info.owner)?;
 
     let owner = Principal::User(details.info.owner.clone());
     if details.acl.contains_key(&owner) && acl.get(&owner) != Some(&Rights::ALL) {
-        return Err(s3_error!(NotImplemented, "an ACL must give FULL_CONTROL to the owner of the bucket"));
+        return Err(s3_error!(
+            NotImplemented,
+            "an ACL must give FULL_CONTROL to the owner of the bucket"
+        ));
     }
     Ok(acl)
 }
@@ -164,7 +190,10 @@ fn acl_in_body<'a>(
 ) -> S3Result<Option<&'a dto::AccessControlPolicy>> {
     let has_acl_headers = headers.canned.is_some() || headers.has_grants();
     match (has_acl_headers, body) {
-        (true, Some(_)) => Err(s3_error!(UnexpectedContent, "the request has an ACL in its headers and in its body")),
+        (true, Some(_)) => Err(s3_error!(
+            UnexpectedContent,
+            "the request has an ACL in its headers and in its body"
+        )),
         (false, None) => Err(s3_error!(MissingSecurityHeader, "the request has no ACL")),
         _ => Ok(body),
     }
@@ -181,6 +210,7 @@ fn require_unchanged(changes_nothing: bool) -> S3Result<()> {
     }
     Err(s3_error!(
         AccessControlListNotSupported,
-        "an object has the ACL of its bucket and its directories, and this ACL differs from that; send none, or change the bucket"
+        "an object has the ACL of its bucket and its directories, and this ACL differs from that; \
+         send none, or change the bucket"
     ))
 }

@@ -27,7 +27,9 @@ pub(crate) fn unquote_etag(response: &mut HttpResponse) {
     if response.extensions().get::<BareEtag>().is_some()
         && let Some(document) = response.body().bytes()
     {
-        let text = String::from_utf8_lossy(&document).replace("<ETag>\"", "<ETag>").replace("\"</ETag>", "</ETag>");
+        let text = String::from_utf8_lossy(&document)
+            .replace("<ETag>\"", "<ETag>")
+            .replace("\"</ETag>", "</ETag>");
         *response.body_mut() = text.into();
     }
 }
@@ -40,9 +42,15 @@ impl Operations {
         let context = Context::of(&request)?;
         let input = &request.input;
 
-        let names = || input.object_attributes.iter().flat_map(|list| list.as_str().split(',')).map(str::trim);
+        let names = || {
+            input.object_attributes.iter().flat_map(|list| list.as_str().split(',')).map(str::trim)
+        };
         if !names().all(|name| ATTRIBUTES.contains(&name)) {
-            return Err(s3_error!(InvalidArgument, "the attributes of an object are {}", ATTRIBUTES.join(", ")));
+            return Err(s3_error!(
+                InvalidArgument,
+                "the attributes of an object are {}",
+                ATTRIBUTES.join(", ")
+            ));
         }
         let wants = |attribute| names().any(|name| name == attribute);
 
@@ -56,7 +64,11 @@ impl Operations {
 
         let has_checksum = wants(ObjectAttributes::CHECKSUM) && digests.checksum.is_some();
         let has_parts = wants(ObjectAttributes::OBJECT_PARTS) && object.part_count > 0;
-        let object_size = if wants(ObjectAttributes::OBJECT_SIZE) { object.summary.size.try_into().ok() } else { None };
+        let object_size = if wants(ObjectAttributes::OBJECT_SIZE) {
+            object.summary.size.try_into().ok()
+        } else {
+            None
+        };
         let class = StorageClass::from_static(StorageClass::STANDARD);
 
         let mut response = S3Response::new(dto::GetObjectAttributesOutput {

@@ -46,20 +46,26 @@ impl Operations {
             write_acp: input.grant_write_acp.as_deref(),
         };
         let has_locking = input.object_lock_enabled_for_bucket == Some(true);
-        let create = CreateBucket { name, owner: None, adopts: false, has_locking, acl: headers.parse()? };
+        let create =
+            CreateBucket { name, owner: None, adopts: false, has_locking, acl: headers.parse()? };
 
         if let Err(cause) = context.client().buckets().create(&create).await {
             // In us-east-1, the owner may create a bucket again with the same settings.
             let is_repeated = cause.bucket_refusal() == Some(&BucketRefusal::AlreadyOwned)
                 && context.region() == FIRST_REGION
-                && context.bucket_details(&input.bucket).await.is_ok_and(|existing| is_as_requested(existing, create));
+                && context
+                    .bucket_details(&input.bucket)
+                    .await
+                    .is_ok_and(|existing| is_as_requested(existing, create));
             if !is_repeated {
                 return Err(error::of_client(cause));
             }
         }
 
         context.forget_bucket(&input.bucket);
-        Ok(S3Response::new(dto::CreateBucketOutput { location: Some(format!("/{}", input.bucket)) }))
+        Ok(S3Response::new(dto::CreateBucketOutput {
+            location: Some(format!("/{}", input.bucket)),
+        }))
     }
 
     pub(super) async fn delete_bucket(
@@ -104,9 +110,13 @@ impl Operations {
         let context = Context::of(&request)?;
         let input = &request.input;
 
-        let limit = input.max_buckets.map_or(LISTED_BUCKETS_MAX, |limit| limit.try_into().unwrap_or(0));
+        let limit =
+            input.max_buckets.map_or(LISTED_BUCKETS_MAX, |limit| limit.try_into().unwrap_or(0));
         if !(1..=LISTED_BUCKETS_MAX).contains(&limit) {
-            return Err(s3_error!(InvalidArgument, "max-buckets is from 1 to {LISTED_BUCKETS_MAX}"));
+            return Err(s3_error!(
+                InvalidArgument,
+                "max-buckets is from 1 to {LISTED_BUCKETS_MAX}"
+            ));
         }
 
         let mut buckets = match context.user() {
@@ -117,11 +127,16 @@ impl Operations {
         // The continuation token is the last name of the previous page.
         let after = input.continuation_token.as_deref().unwrap_or_default();
         let prefix = input.prefix.as_deref().unwrap_or_default();
-        let is_our_region = input.bucket_region.as_deref().is_none_or(|region| region == context.region());
-        buckets
-            .retain(|bucket| is_our_region && bucket.name.as_str() > after && bucket.name.as_str().starts_with(prefix));
+        let is_our_region =
+            input.bucket_region.as_deref().is_none_or(|region| region == context.region());
+        buckets.retain(|bucket| {
+            is_our_region
+                && bucket.name.as_str() > after
+                && bucket.name.as_str().starts_with(prefix)
+        });
 
-        let continuation_token = (buckets.len() > limit).then(|| buckets[limit - 1].name.to_string());
+        let continuation_token =
+            (buckets.len() > limit).then(|| buckets[limit - 1].name.to_string());
         let buckets = buckets.into_iter().take(limit).map(|bucket| dto::Bucket {
             name: Some(bucket.name.to_string()),
             creation_date: Some(SystemTime::from(bucket.created).into()),
@@ -137,14 +152,16 @@ impl Operations {
 
     /// Returns the gateway's region, which is the location of all buckets.
     ///
-    /// This needs no right on the bucket, because a user with a grant on only one directory must learn the region too.
+    /// This needs no right on the bucket, because a user with a grant on only one directory must
+    /// learn the region too.
     pub(super) async fn get_bucket_location(
         &self,
         request: S3Request<dto::GetBucketLocationInput>,
     ) -> S3Result<S3Response<dto::GetBucketLocationOutput>> {
         let context = Context::of(&request)?;
         context.find_bucket(&request.input.bucket).await?;
-        let location_constraint = (context.region() != FIRST_REGION).then(|| context.region().to_owned().into());
+        let location_constraint =
+            (context.region() != FIRST_REGION).then(|| context.region().to_owned().into());
         Ok(S3Response::new(dto::GetBucketLocationOutput { location_constraint }))
     }
 
@@ -153,28 +170,47 @@ impl Operations {
         request: S3Request<dto::PutBucketVersioningInput>,
     ) -> S3Result<S3Response<dto::PutBucketVersioningOutput>> {
         let configuration = &request.input.versioning_configuration;
-        if configuration.mfa_delete.as_ref().is_some_and(|status| status.as_str() != dto::MFADelete::DISABLED) {
-            return Err(s3_error!(NotImplemented, "MFA delete is not supported; object lock protects versions"));
+        if configuration
+            .mfa_delete
+            .as_ref()
+            .is_some_and(|status| status.as_str() != dto::MFADelete::DISABLED)
+        {
+            return Err(s3_error!(
+                NotImplemented,
+                "MFA delete is not supported; object lock protects versions"
+            ));
         }
 
         let versioning = match configuration.status.as_ref().map(BucketVersioningStatus::as_str) {
             Some(BucketVersioningStatus::ENABLED) => Versioning::Enabled,
             Some(BucketVersioningStatus::SUSPENDED) => Versioning::Suspended,
-            _ => return Err(s3_error!(MalformedXML, "the status of versioning is Enabled or Suspended")),
+            _ => {
+                return Err(s3_error!(
+                    MalformedXML,
+                    "the status of versioning is Enabled or Suspended"
+                ));
+            }
         };
 
-        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Versioning(versioning)).await
+        Context::of(&request)?
+            .change_setting(&request.input.bucket, BucketChange::Versioning(versioning))
+            .await
     }
 
     pub(super) async fn get_bucket_versioning(
         &self,
         request: S3Request<dto::GetBucketVersioningInput>,
     ) -> S3Result<S3Response<dto::GetBucketVersioningOutput>> {
-        let status = match Context::of(&request)?.usable_bucket(&request.input.bucket).await?.versioning {
-            Versioning::Off => None,
-            Versioning::Enabled => Some(BucketVersioningStatus::from_static(BucketVersioningStatus::ENABLED)),
-            Versioning::Suspended => Some(BucketVersioningStatus::from_static(BucketVersioningStatus::SUSPENDED)),
-        };
+        let status =
+            match Context::of(&request)?.usable_bucket(&request.input.bucket).await?.versioning {
+                Versioning::Off => None,
+                Versioning::Enabled => {
+                    Some(BucketVersioningStatus::from_static(BucketVersioningStatus::ENABLED))
+                }
+                Versioning::Suspended => {
+                    Some(BucketVersioningStatus::from_static(BucketVersioningStatus::SUSPENDED))
+                }
+            };
         Ok(S3Response::new(dto::GetBucketVersioningOutput { status, mfa_delete: None }))
     }
 
@@ -190,12 +226,16 @@ impl Operations {
         &self,
         request: S3Request<dto::GetBucketTaggingInput>,
     ) -> S3Result<S3Response<dto::GetBucketTaggingOutput>> {
-        let tags = Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.tags;
+        let tags =
+            Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.tags;
         if tags.is_empty() {
             return Err(s3_error!(NoSuchTagSet, "the bucket has no tags"));
         }
 
-        let tag_set = tags.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) }).collect();
+        let tag_set = tags
+            .into_iter()
+            .map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) })
+            .collect();
         Ok(S3Response::new(dto::GetBucketTaggingOutput { tag_set }))
     }
 
@@ -203,7 +243,9 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteBucketTaggingInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketTaggingOutput>> {
-        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Tags(BTreeMap::new())).await
+        Context::of(&request)?
+            .change_setting(&request.input.bucket, BucketChange::Tags(BTreeMap::new()))
+            .await
     }
 }
 
@@ -216,7 +258,10 @@ fn check_location(input: &dto::CreateBucketInput, region: &str) -> S3Result<()> 
         .as_ref()
         .is_some_and(|location| !["", "US", region].contains(&location.as_str()))
     {
-        return Err(s3_error!(IllegalLocationConstraintException, "the region of this gateway is {region}"));
+        return Err(s3_error!(
+            IllegalLocationConstraintException,
+            "the region of this gateway is {region}"
+        ));
     }
     Ok(())
 }
@@ -238,10 +283,16 @@ pub(super) fn parse_tags(tag_set: &[dto::Tag]) -> S3Result<BTreeMap<String, Stri
         let key = tag.key.clone().unwrap_or_default();
         let value = tag.value.clone().unwrap_or_default();
         if !(1..=TAG_KEY_CHARACTERS_MAX).contains(&key.chars().count()) {
-            return Err(s3_error!(InvalidTag, "the key of a tag has 1 to {TAG_KEY_CHARACTERS_MAX} characters"));
+            return Err(s3_error!(
+                InvalidTag,
+                "the key of a tag has 1 to {TAG_KEY_CHARACTERS_MAX} characters"
+            ));
         }
         if value.chars().count() > TAG_VALUE_CHARACTERS_MAX {
-            return Err(s3_error!(InvalidTag, "the value of a tag has at most {TAG_VALUE_CHARACTERS_MAX} characters"));
+            return Err(s3_error!(
+                InvalidTag,
+                "the value of a tag has at most {TAG_VALUE_CHARACTERS_MAX} characters"
+            ));
         }
         if tags.insert(key, value).is_some() {
             return Err(s3_error!(InvalidTag, "two tags have the same key"));

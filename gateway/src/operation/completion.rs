@@ -1,7 +1,8 @@
-//! CompleteMultipartUpload. It derives the object's digests from the parts' digests, without reading data.
+//! CompleteMultipartUpload. It derives the object's digests from the parts' digests, without
+//! reading data.
 //!
-//! The gateway compares the listed parts with the stored ones. The state machine compares their ETags again, so a part that is
-//! replaced meanwhile cannot give the object a wrong checksum.
+//! The gateway compares the listed parts with the stored ones. The state machine compares their
+//! ETags again, so a part that is replaced meanwhile cannot give the object a wrong checksum.
 
 use super::digest::{self, with_checksum};
 use super::{Operations, condition, key, multipart};
@@ -10,8 +11,8 @@ use crate::{checksum, error};
 use dfs_client::InodeId;
 use dfs_core::limit::PARTS_MAX;
 use dfs_core::wire::metadata::{
-    BucketRefusal, ChecksumAlgorithm, ChecksumKind, CompleteMultipart, Digests, Etag, ObjectChecksum, PartInfo,
-    PartPage, PartRange, StoredObject,
+    BucketRefusal, ChecksumAlgorithm, ChecksumKind, CompleteMultipart, Digests, Etag,
+    ObjectChecksum, PartInfo, PartPage, PartRange, StoredObject,
 };
 use s3s::dto::{self, ChecksumType, CompleteMultipartUploadInput, CompletedPart};
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
@@ -26,7 +27,8 @@ impl Operations {
     ) -> S3Result<S3Response<dto::CompleteMultipartUploadOutput>> {
         let context = &Context::of(&request)?;
         let input = &request.input;
-        let object = context.in_bucket(&input.bucket, |bucket| complete(context, bucket, input)).await?;
+        let object =
+            context.in_bucket(&input.bucket, |bucket| complete(context, bucket, input)).await?;
 
         let checksum = digest::checksum(&object.digests);
         let output = dto::CompleteMultipartUploadOutput {
@@ -43,14 +45,23 @@ impl Operations {
 }
 
 /// Validates the listed parts, and commits them as one object.
-async fn complete(context: &Context, bucket: InodeId, input: &CompleteMultipartUploadInput) -> S3Result<StoredObject> {
+async fn complete(
+    context: &Context,
+    bucket: InodeId,
+    input: &CompleteMultipartUploadInput,
+) -> S3Result<StoredObject> {
     let upload = key::parse_upload(bucket, &input.key, &input.upload_id)?;
-    let listed_parts = input.multipart_upload.as_ref().and_then(|upload| upload.parts.as_deref()).unwrap_or_default();
+    let listed_parts = input
+        .multipart_upload
+        .as_ref()
+        .and_then(|upload| upload.parts.as_deref())
+        .unwrap_or_default();
     let parts = parse_parts(listed_parts)?;
     let etag = checksum::etag_of_parts(parts.iter().map(|(_, digest)| *digest));
 
     let objects = context.client().objects();
-    let digests = match objects.list_parts(&upload, PartRange { after: 0, limit: PARTS_MAX }).await {
+    let digests = match objects.list_parts(&upload, PartRange { after: 0, limit: PARTS_MAX }).await
+    {
         Ok(page) => {
             let mut stored_parts = Vec::new();
             for (listed_part, &(number, digest)) in listed_parts.iter().zip(&parts) {
@@ -58,18 +69,28 @@ async fn complete(context: &Context, bucket: InodeId, input: &CompleteMultipartU
             }
 
             let size: u64 = stored_parts.iter().map(|part| part.size).sum();
-            if input.mpu_object_size.is_some_and(|expected_size| u64::try_from(expected_size) != Ok(size)) {
-                return Err(s3_error!(InvalidRequest, "the parts have {size} bytes, which is not the stated size"));
+            if input
+                .mpu_object_size
+                .is_some_and(|expected_size| u64::try_from(expected_size) != Ok(size))
+            {
+                return Err(s3_error!(
+                    InvalidRequest,
+                    "the parts have {size} bytes, which is not the stated size"
+                ));
             }
 
-            let checksum =
-                checksum_kind(&page, input)?.map(|kind| combine_checksums(kind, &stored_parts)).transpose()?;
+            let checksum = checksum_kind(&page, input)?
+                .map(|kind| combine_checksums(kind, &stored_parts))
+                .transpose()?;
             let digests = Digests { etag, checksum };
             verify_checksum(input, &digests)?;
             digests
         }
-        // This may be a retry of a completed upload. Continue, because the state machine then returns the original result.
-        Err(error) if error.bucket_refusal() == Some(&BucketRefusal::NoSuchUpload) => Digests { etag, checksum: None },
+        // This may be a retry of a completed upload. Continue, because the state machine then
+        // returns the original result.
+        Err(error) if error.bucket_refusal() == Some(&BucketRefusal::NoSuchUpload) => {
+            Digests { etag, checksum: None }
+        }
         Err(error) => return Err(error::of_client(error)),
     };
 
@@ -113,7 +134,10 @@ fn stored_part<'a>(
     number: u16,
     digest: PartDigest,
 ) -> S3Result<&'a PartInfo> {
-    let index = page.parts.binary_search_by_key(&number, |part| part.number).map_err(|_| invalid_part(number))?;
+    let index = page
+        .parts
+        .binary_search_by_key(&number, |part| part.number)
+        .map_err(|_| invalid_part(number))?;
     let part = &page.parts[index];
     if part.digests.etag.digest != digest {
         return Err(invalid_part(number));
@@ -126,7 +150,9 @@ fn stored_part<'a>(
         &listed_part.checksum_sha1,
         &listed_part.checksum_sha256,
     ];
-    if present_checksums(fields).all(|(algorithm, text)| has_checksum(&part.digests, algorithm, text)) {
+    if present_checksums(fields)
+        .all(|(algorithm, text)| has_checksum(&part.digests, algorithm, text))
+    {
         return Ok(part);
     }
     Err(s3_error!(InvalidPart, "part {number} does not have the listed checksum"))
@@ -135,10 +161,20 @@ fn stored_part<'a>(
 /// Returns how the object's checksum is computed.
 ///
 /// If the upload was started without an algorithm, a checksum in this request chooses one.
-fn checksum_kind(page: &PartPage, input: &CompleteMultipartUploadInput) -> S3Result<Option<ChecksumKind>> {
+fn checksum_kind(
+    page: &PartPage,
+    input: &CompleteMultipartUploadInput,
+) -> S3Result<Option<ChecksumKind>> {
     if let Some(kind) = page.upload.checksum {
-        if input.checksum_type.as_ref().is_some_and(|checksum_type| *checksum_type != digest::checksum_type(kind)) {
-            return Err(s3_error!(InvalidRequest, "the upload was started with another checksum type"));
+        if input
+            .checksum_type
+            .as_ref()
+            .is_some_and(|checksum_type| *checksum_type != digest::checksum_type(kind))
+        {
+            return Err(s3_error!(
+                InvalidRequest,
+                "the upload was started with another checksum type"
+            ));
         }
         return Ok(Some(kind));
     }
@@ -146,21 +182,30 @@ fn checksum_kind(page: &PartPage, input: &CompleteMultipartUploadInput) -> S3Res
     let Some((algorithm, text)) = object_checksums(input).next() else { return Ok(None) };
 
     // A value without a `-PARTS` suffix implies a full-object checksum.
-    let implied_type =
-        if text.contains('-') { None } else { Some(ChecksumType::from_static(ChecksumType::FULL_OBJECT)) };
+    let implied_type = if text.contains('-') {
+        None
+    } else {
+        Some(ChecksumType::from_static(ChecksumType::FULL_OBJECT))
+    };
     digest::parse_kind(algorithm, input.checksum_type.as_ref().or(implied_type.as_ref())).map(Some)
 }
 
 /// Computes the object's checksum from the parts' checksums, which must use its algorithm.
 fn combine_checksums(kind: ChecksumKind, parts: &[&PartInfo]) -> S3Result<ObjectChecksum> {
     let values = parts.iter().map(|part| {
-        let checksum = part.digests.checksum.as_ref().filter(|checksum| checksum.kind.algorithm == kind.algorithm);
+        let checksum = part
+            .digests
+            .checksum
+            .as_ref()
+            .filter(|checksum| checksum.kind.algorithm == kind.algorithm);
         checksum.map(|checksum| (checksum.value.as_slice(), part.size))
     });
 
-    let object_checksum = values.collect::<Option<Vec<_>>>().and_then(|values| checksum::of_parts(kind, values));
-    object_checksum
-        .ok_or_else(|| s3_error!(InvalidRequest, "each part needs a {} checksum", checksum::name(kind.algorithm)))
+    let object_checksum =
+        values.collect::<Option<Vec<_>>>().and_then(|values| checksum::of_parts(kind, values));
+    object_checksum.ok_or_else(|| {
+        s3_error!(InvalidRequest, "each part needs a {} checksum", checksum::name(kind.algorithm))
+    })
 }
 
 /// Verifies the object checksum in the request, if any, against `digests`.
@@ -177,7 +222,9 @@ fn verify_checksum(input: &CompleteMultipartUploadInput, digests: &Digests) -> S
 }
 
 /// Returns the checksums that the request gives for the whole object.
-fn object_checksums(input: &CompleteMultipartUploadInput) -> impl Iterator<Item = (ChecksumAlgorithm, &str)> {
+fn object_checksums(
+    input: &CompleteMultipartUploadInput,
+) -> impl Iterator<Item = (ChecksumAlgorithm, &str)> {
     present_checksums([
         &input.checksum_crc32,
         &input.checksum_crc32c,
@@ -190,15 +237,21 @@ fn object_checksums(input: &CompleteMultipartUploadInput) -> impl Iterator<Item 
 /// Pairs each non-empty checksum field with its algorithm.
 ///
 /// `fields` must be in the order of [`checksum::ALGORITHMS`].
-fn present_checksums(fields: [&Option<String>; 5]) -> impl Iterator<Item = (ChecksumAlgorithm, &str)> {
+fn present_checksums(
+    fields: [&Option<String>; 5],
+) -> impl Iterator<Item = (ChecksumAlgorithm, &str)> {
     let texts = fields.map(|field| field.as_deref().filter(|text| !text.is_empty()));
-    checksum::ALGORITHMS.into_iter().zip(texts).filter_map(|(algorithm, text)| Some((algorithm, text?)))
+    checksum::ALGORITHMS
+        .into_iter()
+        .zip(texts)
+        .filter_map(|(algorithm, text)| Some((algorithm, text?)))
 }
 
 /// Returns true if `digests` has a checksum with this algorithm and this Base64 value.
 fn has_checksum(digests: &Digests, algorithm: ChecksumAlgorithm, text: &str) -> bool {
     let Some(checksum) = &digests.checksum else { return false };
-    checksum.kind.algorithm == algorithm && checksum::decode(algorithm, text).as_ref() == Some(&checksum.value)
+    checksum.kind.algorithm == algorithm
+        && checksum::decode(algorithm, text).as_ref() == Some(&checksum.value)
 }
 
 fn invalid_part(number: u16) -> S3Error {

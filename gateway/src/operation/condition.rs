@@ -1,6 +1,7 @@
 //! Conditional requests (RFC 9110, section 13).
 //!
-//! The gateway evaluates a read's conditions against the version that it opened. The state machine evaluates a write's conditions.
+//! The gateway evaluates a read's conditions against the version that it opened. The state machine
+//! evaluates a write's conditions.
 
 use super::digest;
 use crate::error;
@@ -24,10 +25,12 @@ pub(super) struct ReadCondition<'a> {
 impl ReadCondition<'_> {
     /// Evaluates the conditions, and returns false if the client already has this version.
     ///
-    /// Fails if `If-Match` or `If-Unmodified-Since` does not hold. An ETag condition takes precedence over its time condition (RFC 9110, section 13.2.2).
+    /// Fails if `If-Match` or `If-Unmodified-Since` does not hold. An ETag condition takes
+    /// precedence over its time condition (RFC 9110, section 13.2.2).
     pub(super) fn is_modified(self, etag: Etag, modified: FileTime) -> S3Result<bool> {
         let etags = of_write(self.if_match, self.if_none_match);
-        let is_modified_after = |time: &Timestamp| unix_seconds(&digest::timestamp(modified)) > unix_seconds(time);
+        let is_modified_after =
+            |time: &Timestamp| unix_seconds(&digest::timestamp(modified)) > unix_seconds(time);
 
         let precondition_holds = match etags.if_match {
             Some(pattern) => pattern.matches(etag),
@@ -50,7 +53,10 @@ pub(super) fn failed() -> S3Error {
 }
 
 /// Returns the condition of a write.
-pub(super) fn of_write(if_match: Option<&ETagCondition>, if_none_match: Option<&ETagCondition>) -> ObjectCondition {
+pub(super) fn of_write(
+    if_match: Option<&ETagCondition>,
+    if_none_match: Option<&ETagCondition>,
+) -> ObjectCondition {
     ObjectCondition {
         if_match: if_match.map(|condition| pattern(condition, false)),
         if_none_match: if_none_match.map(|condition| pattern(condition, true)),
@@ -62,7 +68,10 @@ pub(super) fn of_write(if_match: Option<&ETagCondition>, if_none_match: Option<&
 pub(super) fn of_headers(headers: &HeaderMap) -> S3Result<ObjectCondition> {
     let parse = |name: HeaderName| {
         let mut values = headers.get_all(&name).iter();
-        let condition = values.next().map(|value| ETagCondition::parse_http_header(value.as_bytes())).transpose();
+        let condition = values
+            .next()
+            .map(|value| ETagCondition::parse_http_header(value.as_bytes()))
+            .transpose();
         let is_repeated = values.next().is_some();
         match condition {
             Ok(condition) if !is_repeated => Ok(condition),
@@ -103,7 +112,10 @@ mod tests {
         let weak = Etag::EMPTY;
         let strong = Etag { parts: Some(2), ..Etag::EMPTY };
 
-        for text in [format!(r#"W/"{weak}", "other", "{strong}""#), format!(r#""other",W/"{weak}" , "{strong}""#)] {
+        for text in [
+            format!(r#"W/"{weak}", "other", "{strong}""#),
+            format!(r#""other",W/"{weak}" , "{strong}""#),
+        ] {
             let header = text.parse().unwrap();
             let condition = of_write(Some(&header), Some(&header));
             assert_eq!(condition.if_match, Some(EtagPattern::OneOf(vec![strong])));

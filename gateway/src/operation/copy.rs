@@ -1,7 +1,8 @@
 //! CopyObject and UploadPartCopy.
 //!
-//! A copy shares the blobs of its source. The gateway reads the bytes only to compute a checksum that the source lacks, and writes
-//! them only if the cluster cannot share the blobs. The MD5 of a range that was not read is unknown, so its ETag ends with `-0`.
+//! A copy shares the blobs of its source. The gateway reads the bytes only to compute a checksum
+//! that the source lacks, and writes them only if the cluster cannot share the blobs. The MD5 of a
+//! range that was not read is unknown, so its ETag ends with `-0`.
 
 use super::condition::{self, ReadCondition};
 use super::digest::{self, with_checksum};
@@ -14,8 +15,9 @@ use crate::error;
 use dfs_client::ChunkSize;
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{
-    ChecksumAlgorithm, ChecksumKind, CommitTarget, Digests, Etag, EtagPattern, ExtendedAttributes, HEADER_ATTRIBUTE,
-    METADATA_ATTRIBUTE, NewObject, NewPart, ObjectChecksum, StoredObject, TAG_ATTRIBUTE,
+    ChecksumAlgorithm, ChecksumKind, CommitTarget, Digests, Etag, EtagPattern, ExtendedAttributes,
+    HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, NewObject, NewPart, ObjectChecksum, StoredObject,
+    TAG_ATTRIBUTE,
 };
 use md5::{Digest, Md5};
 use s3s::dto::{self, CopySource, MetadataDirective, Range, TaggingDirective};
@@ -29,8 +31,10 @@ impl Operations {
         let context = &Context::of(&request)?;
         let input = &request.input;
         let algorithm = digest::parse_algorithm(input.checksum_algorithm.as_ref())?;
-        let replaces_metadata = replaces(input.metadata_directive.as_ref().map(MetadataDirective::as_str))?;
-        let replaces_tags = replaces(input.tagging_directive.as_ref().map(TaggingDirective::as_str))?;
+        let replaces_metadata =
+            replaces(input.metadata_directive.as_ref().map(MetadataDirective::as_str))?;
+        let replaces_tags =
+            replaces(input.tagging_directive.as_ref().map(TaggingDirective::as_str))?;
         let mut condition = condition::of_headers(&request.headers)?;
         let mut properties = stated_properties!(input).check(&request, &input.bucket).await?;
 
@@ -41,19 +45,30 @@ impl Operations {
             if_unmodified_since: input.copy_source_if_unmodified_since.as_ref(),
         };
         let source = &open_source(context, &input.copy_source, source_condition).await?;
-        properties.extended =
-            merge_attributes(&source.object.extended, &properties.extended, replaces_metadata, replaces_tags)?;
+        properties.extended = merge_attributes(
+            &source.object.extended,
+            &properties.extended,
+            replaces_metadata,
+            replaces_tags,
+        )?;
 
         let is_to_itself = matches!(&input.copy_source, CopySource::Bucket { bucket, key, version_id: None }
             if **bucket == input.bucket && **key == input.key);
-        let changes_something =
-            replaces_metadata || replaces_tags || algorithm.is_some() || input.storage_class.is_some();
+        let changes_something = replaces_metadata
+            || replaces_tags
+            || algorithm.is_some()
+            || input.storage_class.is_some();
         if is_to_itself && !changes_something {
-            return Err(s3_error!(InvalidRequest, "a copy of an object to itself must change something"));
+            return Err(s3_error!(
+                InvalidRequest,
+                "a copy of an object to itself must change something"
+            ));
         }
 
-        // Make a copy to itself conditional on the source's ETag. Otherwise it could bring back bytes that another request replaces meanwhile.
-        let adds_etag_condition = is_to_itself && condition.if_match.is_none() && condition.if_none_match.is_none();
+        // Make a copy to itself conditional on the source's ETag. Otherwise it could bring back
+        // bytes that another request replaces meanwhile.
+        let adds_etag_condition =
+            is_to_itself && condition.if_match.is_none() && condition.if_none_match.is_none();
         if adds_etag_condition {
             condition.if_match = Some(EtagPattern::OneOf(vec![source.digests.etag]));
         }
@@ -61,24 +76,35 @@ impl Operations {
         let span = (0..source.object.summary.size).into();
         let condition = &condition;
         let properties = &properties;
-        let digests = &context.run_cancellable(&input.bucket, digests_of(context, source, span, algorithm)).await?;
+        let digests = &context
+            .run_cancellable(&input.bucket, digests_of(context, source, span, algorithm))
+            .await?;
 
         let store = |bucket| async move {
             let key = key::parse(bucket, &input.key)?;
             let digests = digests.clone();
-            let object = NewObject { key, condition: condition.clone(), digests, properties: properties.clone() };
+            let object = NewObject {
+                key,
+                condition: condition.clone(),
+                digests,
+                properties: properties.clone(),
+            };
             if object.key.is_directory {
                 return put::put_directory(context, object, span.length).await;
             }
             let target = CommitTarget::Object(Box::new(object));
             context.run_cancellable(&input.bucket, copy(context, source, span, target)).await
         };
-        let new_object = context.in_bucket(&input.bucket, store).await.map_err(|error| match error.code() {
-            S3ErrorCode::PreconditionFailed if adds_etag_condition => {
-                s3_error!(ConditionalRequestConflict, "the object was replaced during the copy; try again")
-            }
-            _ => error,
-        })?;
+        let new_object =
+            context.in_bucket(&input.bucket, store).await.map_err(|error| match error.code() {
+                S3ErrorCode::PreconditionFailed if adds_etag_condition => {
+                    s3_error!(
+                        ConditionalRequestConflict,
+                        "the object was replaced during the copy; try again"
+                    )
+                }
+                _ => error,
+            })?;
 
         let checksum = digest::checksum(&new_object.digests);
         let result = dto::CopyObjectResult {
@@ -102,7 +128,8 @@ impl Operations {
         let context = &Context::of(&request)?;
         let input = &request.input;
         let number = multipart::part_number(input.part_number)?;
-        let (upload, info) = multipart::find(context, &input.bucket, &input.key, &input.upload_id).await?;
+        let (upload, info) =
+            multipart::find(context, &input.bucket, &input.key, &input.upload_id).await?;
 
         let source_condition = ReadCondition {
             if_match: input.copy_source_if_match.as_ref(),
@@ -114,14 +141,17 @@ impl Operations {
         let span = parse_span(input.copy_source_range.as_deref(), source.object.summary.size)?;
 
         let algorithm = info.checksum.map(|kind| kind.algorithm);
-        let mut digests = context.run_cancellable(&input.bucket, digests_of(context, &source, span, algorithm)).await?;
+        let mut digests = context
+            .run_cancellable(&input.bucket, digests_of(context, &source, span, algorithm))
+            .await?;
         if let Some(digests) = &mut digests {
             // Drop a composite checksum: it describes the source's parts, not this single part.
             digests.checksum.take_if(|checksum| checksum.kind.is_composite);
         }
 
         let target = CommitTarget::Part(Box::new(NewPart { upload, number, digests }));
-        let part = context.run_cancellable(&input.bucket, copy(context, &source, span, target)).await?;
+        let part =
+            context.run_cancellable(&input.bucket, copy(context, &source, span, target)).await?;
 
         let result = dto::CopyPartResult {
             e_tag: Some(digest::etag(&part.digests)),
@@ -137,20 +167,27 @@ impl Operations {
 }
 
 /// Opens the source of a copy, and evaluates the conditions on it.
-async fn open_source(context: &Context, source: &CopySource, condition: ReadCondition<'_>) -> S3Result<OpenedVersion> {
+async fn open_source(
+    context: &Context,
+    source: &CopySource,
+    condition: ReadCondition<'_>,
+) -> S3Result<OpenedVersion> {
     let CopySource::Bucket { bucket, key, version_id } = source else {
         return Err(s3_error!(NotImplemented, "access points are not supported"));
     };
 
-    let result = OpenedVersion::open(context, Lookup::new(bucket, key, version_id.as_deref())).await;
-    // Replace errors whose headers describe the source. A client would apply those headers to the target.
+    let result =
+        OpenedVersion::open(context, Lookup::new(bucket, key, version_id.as_deref())).await;
+    // Replace errors whose headers describe the source. A client would apply those headers to the
+    // target.
     let version = result.map_err(|error| match error.code() {
         S3ErrorCode::MethodNotAllowed => s3_error!(InvalidRequest, "the source is a delete marker"),
         S3ErrorCode::NoSuchKey => s3_error!(NoSuchKey, "the source does not exist"),
         _ => error,
     })?;
 
-    let is_modified = condition.is_modified(version.digests.etag, version.object.summary.modified)?;
+    let is_modified =
+        condition.is_modified(version.digests.etag, version.object.summary.modified)?;
     if is_modified { Ok(version) } else { Err(condition::failed()) }
 }
 
@@ -174,7 +211,9 @@ fn merge_attributes(
     let tags = if replaces_tags { request } else { source };
 
     let mut attributes = ExtendedAttributes::default();
-    for (prefix, origin) in [(HEADER_ATTRIBUTE, metadata), (METADATA_ATTRIBUTE, metadata), (TAG_ATTRIBUTE, tags)] {
+    for (prefix, origin) in
+        [(HEADER_ATTRIBUTE, metadata), (METADATA_ATTRIBUTE, metadata), (TAG_ATTRIBUTE, tags)]
+    {
         for (name, value) in property::with_prefix(origin, prefix) {
             attributes.0.insert(format!("{prefix}{name}"), value.to_vec());
         }
@@ -188,11 +227,15 @@ fn merge_attributes(
 fn parse_span(range: Option<&str>, size: u64) -> S3Result<FileSpan> {
     match range.map(Range::parse) {
         None => Ok((0..size).into()),
-        Some(Ok(Range::Int { first, last: Some(last) })) if last < size => Ok((first..last + 1).into()),
+        Some(Ok(Range::Int { first, last: Some(last) })) if last < size => {
+            Ok((first..last + 1).into())
+        }
         Some(Ok(Range::Int { last: Some(_), .. })) => {
             Err(s3_error!(InvalidRange, "the range is not within the {size} bytes of the source"))
         }
-        Some(_) => Err(s3_error!(InvalidArgument, "the range of a copy has the form bytes=FIRST-LAST")),
+        Some(_) => {
+            Err(s3_error!(InvalidArgument, "the range of a copy has the form bytes=FIRST-LAST"))
+        }
     }
 }
 
@@ -230,7 +273,9 @@ async fn compute_digests(
     let mut md5 = Md5::new();
     let mut hasher = Hasher::new(kind.algorithm);
 
-    if let Some(mut reader) = context.client().objects().read(&source.object, span, &permit.download_request()) {
+    if let Some(mut reader) =
+        context.client().objects().read(&source.object, span, &permit.download_request())
+    {
         while let Some(piece) = reader.next().await.map_err(error::of_client)? {
             // Both hashers move to a blocking thread and back.
             let hash = move || {
@@ -238,7 +283,12 @@ async fn compute_digests(
                 hasher.update(&piece);
                 (md5, hasher)
             };
-            (md5, hasher) = context.world().scope.blocking(hash).await.map_err(|_| s3_error!(ServiceUnavailable))?;
+            (md5, hasher) = context
+                .world()
+                .scope
+                .blocking(hash)
+                .await
+                .map_err(|_| s3_error!(ServiceUnavailable))?;
         }
     }
 
@@ -258,8 +308,10 @@ async fn copy(
     target: CommitTarget,
 ) -> S3Result<StoredObject> {
     let objects = context.client().objects();
-    let shared_copy =
-        objects.copy_shared(&source.object, Some(span), target.clone()).await.map_err(error::of_client)?;
+    let shared_copy = objects
+        .copy_shared(&source.object, Some(span), target.clone())
+        .await
+        .map_err(error::of_client)?;
     if let Some(object) = shared_copy {
         return Ok(object);
     }
@@ -269,5 +321,7 @@ async fn copy(
     let write_permit = context.reserve(span.length, ChunkSize::default()).await?;
     let download = read_permit.download_request();
     let upload = |target| write_permit.stage_request(target);
-    Box::pin(objects.copy_bytes(&source.object, Some(span), target, &download, upload)).await.map_err(error::of_client)
+    Box::pin(objects.copy_bytes(&source.object, Some(span), target, &download, upload))
+        .await
+        .map_err(error::of_client)
 }

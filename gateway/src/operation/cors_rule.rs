@@ -21,26 +21,33 @@ impl Operations {
         }
 
         let rules = rules.iter().map(parse).collect::<S3Result<_>>()?;
-        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Cors(rules)).await
+        Context::of(&request)?
+            .change_setting(&request.input.bucket, BucketChange::Cors(rules))
+            .await
     }
 
     pub(super) async fn get_bucket_cors(
         &self,
         request: S3Request<dto::GetBucketCorsInput>,
     ) -> S3Result<S3Response<dto::GetBucketCorsOutput>> {
-        let rules = Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.cors;
+        let rules =
+            Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.cors;
         if rules.is_empty() {
             return Err(s3_error!(NoSuchCORSConfiguration, "the bucket has no CORS rules"));
         }
 
-        Ok(S3Response::new(dto::GetBucketCorsOutput { cors_rules: Some(rules.into_iter().map(show).collect()) }))
+        Ok(S3Response::new(dto::GetBucketCorsOutput {
+            cors_rules: Some(rules.into_iter().map(show).collect()),
+        }))
     }
 
     pub(super) async fn delete_bucket_cors(
         &self,
         request: S3Request<dto::DeleteBucketCorsInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketCorsOutput>> {
-        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Cors(Vec::new())).await
+        Context::of(&request)?
+            .change_setting(&request.input.bucket, BucketChange::Cors(Vec::new()))
+            .await
     }
 }
 
@@ -53,7 +60,8 @@ fn parse(rule: &CORSRule) -> S3Result<CorsRule> {
         methods: rule.allowed_methods.clone(),
         headers: rule.allowed_headers.clone().unwrap_or_default(),
         exposed_headers: rule.expose_headers.clone().unwrap_or_default(),
-        max_age_seconds: max_age_seconds.map_err(|_| s3_error!(MalformedXML, "MaxAgeSeconds is negative"))?,
+        max_age_seconds: max_age_seconds
+            .map_err(|_| s3_error!(MalformedXML, "MaxAgeSeconds is negative"))?,
     };
 
     if rule.origins.is_empty() || rule.methods.is_empty() {
@@ -62,10 +70,14 @@ fn parse(rule: &CORSRule) -> S3Result<CorsRule> {
     if let Some(method) = rule.methods.iter().find(|method| !METHODS.contains(&method.as_str())) {
         return Err(s3_error!(InvalidRequest, "a CORS rule cannot allow the method {method:?}"));
     }
-    if let Some(pattern) = rule.origins.iter().chain(&rule.headers).find(|pattern| pattern.matches('*').count() > 1) {
+    if let Some(pattern) =
+        rule.origins.iter().chain(&rule.headers).find(|pattern| pattern.matches('*').count() > 1)
+    {
         return Err(s3_error!(InvalidRequest, "{pattern:?} has more than one *"));
     }
-    if let Some(name) = rule.exposed_headers.iter().find(|name| name.parse::<http::HeaderName>().is_err()) {
+    if let Some(name) =
+        rule.exposed_headers.iter().find(|name| name.parse::<http::HeaderName>().is_err())
+    {
         return Err(s3_error!(InvalidRequest, "{name:?} is not the name of a header"));
     }
 

@@ -22,21 +22,33 @@ impl Operations {
         let context = &Context::of(&request)?;
         let input = &request.input;
         let version = key::parse_version(input.version_id.as_deref())?;
-        let match_condition =
-            condition_of(input.if_match.as_ref(), input.if_match_size, &input.if_match_last_modified_time)?;
+        let match_condition = condition_of(
+            input.if_match.as_ref(),
+            input.if_match_size,
+            &input.if_match_last_modified_time,
+        )?;
         let if_none_match = condition::of_headers(&request.headers)?.if_none_match;
         let condition = &ObjectCondition { if_none_match, ..match_condition };
 
         let delete = |bucket| async move {
-            let object = DeleteObject { key: key::parse(bucket, &input.key)?, version, condition: condition.clone() };
-            let mut deletions = delete_all(context, vec![Ok(object)], input.bypass_governance_retention).await?;
+            let object = DeleteObject {
+                key: key::parse(bucket, &input.key)?,
+                version,
+                condition: condition.clone(),
+            };
+            let mut deletions =
+                delete_all(context, vec![Ok(object)], input.bypass_governance_retention).await?;
             deletions.pop().unwrap_or_else(|| Err(s3_error!(InternalError)))
         };
         let marker = context.in_bucket(&input.bucket, delete).await?;
 
         let delete_marker = marker.is_some().then_some(true);
         let version_id = marker.or(version).map(|version| version.to_string());
-        Ok(S3Response::new(dto::DeleteObjectOutput { delete_marker, version_id, request_charged: None }))
+        Ok(S3Response::new(dto::DeleteObjectOutput {
+            delete_marker,
+            version_id,
+            request_charged: None,
+        }))
     }
 
     pub(super) async fn delete_objects(
@@ -66,7 +78,12 @@ impl Operations {
                 Ok(marker) => {
                     let delete_marker = marker.is_some().then_some(true);
                     let delete_marker_version_id = marker.map(|version| version.to_string());
-                    deleted.push(dto::DeletedObject { delete_marker, delete_marker_version_id, key, version_id });
+                    deleted.push(dto::DeletedObject {
+                        delete_marker,
+                        delete_marker_version_id,
+                        key,
+                        version_id,
+                    });
                 }
                 Err(error) => {
                     let code = Some(error.code().as_str().to_owned());
@@ -91,11 +108,13 @@ async fn delete_all(
     bypasses_governance: Option<bool>,
 ) -> S3Result<Vec<Deletion>> {
     let valid_objects: Vec<DeleteObject> = objects.iter().flatten().cloned().collect();
-    let results = context.client().objects().delete(&valid_objects, bypasses_governance == Some(true)).await;
+    let results =
+        context.client().objects().delete(&valid_objects, bypasses_governance == Some(true)).await;
     let mut results = results.map_err(error::of_client)?.into_iter();
 
     // An invalid object keeps its parse error. Each valid one takes the leader's next result.
-    let mut next_result = |_| results.next().ok_or_else(|| s3_error!(InternalError))?.map_err(error::of_bucket);
+    let mut next_result =
+        |_| results.next().ok_or_else(|| s3_error!(InternalError))?.map_err(error::of_bucket);
     Ok(objects.into_iter().map(|object| object.and_then(&mut next_result)).collect())
 }
 
@@ -119,7 +138,10 @@ fn condition_of(
     size: Option<i64>,
     modified: &Option<Timestamp>,
 ) -> S3Result<ObjectCondition> {
-    let size = size.map(u64::try_from).transpose().map_err(|_| s3_error!(InvalidArgument, "the size is negative"))?;
+    let size = size
+        .map(u64::try_from)
+        .transpose()
+        .map_err(|_| s3_error!(InvalidArgument, "the size is negative"))?;
     let modified_second = modified.as_ref().map(condition::unix_seconds);
     Ok(ObjectCondition { size, modified_second, ..condition::of_write(if_match, None) })
 }

@@ -58,11 +58,17 @@ pub(super) fn algorithm(kind: ChecksumKind) -> dto::ChecksumAlgorithm {
 
 /// Returns `COMPOSITE` or `FULL_OBJECT`.
 pub(super) fn checksum_type(kind: ChecksumKind) -> ChecksumType {
-    ChecksumType::from_static(if kind.is_composite { ChecksumType::COMPOSITE } else { ChecksumType::FULL_OBJECT })
+    ChecksumType::from_static(if kind.is_composite {
+        ChecksumType::COMPOSITE
+    } else {
+        ChecksumType::FULL_OBJECT
+    })
 }
 
 /// Returns the algorithm that a request names.
-pub(super) fn parse_algorithm(name: Option<&dto::ChecksumAlgorithm>) -> S3Result<Option<ChecksumAlgorithm>> {
+pub(super) fn parse_algorithm(
+    name: Option<&dto::ChecksumAlgorithm>,
+) -> S3Result<Option<ChecksumAlgorithm>> {
     let unknown = || s3_error!(NotImplemented, "this checksum algorithm is not supported");
     name.map(|name| checksum::parse(name.as_str()).ok_or_else(unknown)).transpose()
 }
@@ -81,7 +87,13 @@ pub(super) fn parse_kind(
         None => can_be_composite,
         Some(ChecksumType::COMPOSITE) if can_be_composite => true,
         Some(ChecksumType::FULL_OBJECT) if can_be_full => false,
-        Some(_) => return Err(s3_error!(InvalidRequest, "a {} cannot have this type", checksum::name(algorithm))),
+        Some(_) => {
+            return Err(s3_error!(
+                InvalidRequest,
+                "a {} cannot have this type",
+                checksum::name(algorithm)
+            ));
+        }
     };
     Ok(ChecksumKind { algorithm, is_composite })
 }

@@ -11,14 +11,17 @@ use crate::{body, error};
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{BucketRefusal, Digests, PartRange};
 use http::header::{
-    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE, CONTENT_TYPE, ETAG, EXPIRES,
-    HeaderMap, IF_RANGE, LAST_MODIFIED,
+    CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE,
+    CONTENT_TYPE, ETAG, EXPIRES, HeaderMap, IF_RANGE, LAST_MODIFIED,
 };
 use s3s::dto::{self, ChecksumMode, GetObjectInput, GetObjectOutput};
 use s3s::{S3Error, S3Request, S3Response, S3Result, s3_error};
 
 impl Operations {
-    pub(super) async fn get_object(&self, request: S3Request<GetObjectInput>) -> S3Result<S3Response<GetObjectOutput>> {
+    pub(super) async fn get_object(
+        &self,
+        request: S3Request<GetObjectInput>,
+    ) -> S3Result<S3Response<GetObjectOutput>> {
         let context = Context::of(&request)?;
         let input = &request.input;
         let overrides = verbatim_overrides(&request)?;
@@ -64,13 +67,21 @@ async fn stream_body(
     }
 
     let permit = context.reserve(span.length, file.chunk_size).await?;
-    let Some(reader) = context.client().objects().read(&version.object, span, &permit.download_request()) else {
+    let Some(reader) =
+        context.client().objects().read(&version.object, span, &permit.download_request())
+    else {
         return Ok(None);
     };
 
     // Abort a large download if its access key is revoked meanwhile.
     let revocation = if span.length > WATCHED_BYTES_MIN {
-        Some(context.world().scope.spawn_request(context.clone().until_revoked(bucket.to_owned())).owned())
+        Some(
+            context
+                .world()
+                .scope
+                .spawn_request(context.clone().until_revoked(bucket.to_owned()))
+                .owned(),
+        )
     } else {
         None
     };
@@ -96,8 +107,10 @@ fn check_overrides(context: &Context, input: &GetObjectInput) -> S3Result<()> {
         &input.response_content_type,
     ];
 
-    // Require a signature. Otherwise anyone could make a link that serves a public object as a web page.
-    let has_overrides = input.response_expires.is_some() || overrides.iter().any(|value| value.is_some());
+    // Require a signature. Otherwise anyone could make a link that serves a public object as a web
+    // page.
+    let has_overrides =
+        input.response_expires.is_some() || overrides.iter().any(|value| value.is_some());
     if context.user().is_none() && has_overrides {
         return Err(unsigned_override());
     }
@@ -118,7 +131,10 @@ async fn open(context: &Context, input: &GetObjectInput, locates: bool) -> S3Res
     lookup.locates = locates;
     if let Some(number) = input.part_number {
         if input.range.is_some() {
-            return Err(s3_error!(InvalidRequest, "a request can have a range or a part number, but not both"));
+            return Err(s3_error!(
+                InvalidRequest,
+                "a request can have a range or a part number, but not both"
+            ));
         }
         lookup.parts = PartRange { after: multipart::part_number(number)? - 1, limit: 1 };
     }
@@ -169,10 +185,15 @@ fn quoted_etag(version: &OpenedVersion) -> String {
 }
 
 /// Returns the bytes that a request selects: a part, a range or the whole object.
-fn select<'a>(version: &'a OpenedVersion, input: &GetObjectInput, headers: &HeaderMap) -> S3Result<Selection<'a>> {
+fn select<'a>(
+    version: &'a OpenedVersion,
+    input: &GetObjectInput,
+    headers: &HeaderMap,
+) -> S3Result<Selection<'a>> {
     let object = &version.object;
     let size = version.object.summary.size;
-    let whole = Selection { span: (0..size).into(), is_partial: false, digests: Some(&version.digests) };
+    let whole =
+        Selection { span: (0..size).into(), is_partial: false, digests: Some(&version.digests) };
 
     if let Some(number) = input.part_number {
         return match object.parts.first() {
@@ -182,13 +203,16 @@ fn select<'a>(version: &'a OpenedVersion, input: &GetObjectInput, headers: &Head
             }
             // An object that was not uploaded in parts counts as a single part.
             None if number == 1 => Ok(Selection { is_partial: size > 0, ..whole }),
-            None => Err(error::of_bucket(BucketRefusal::InvalidPart(multipart::part_number(number)?))),
+            None => {
+                Err(error::of_bucket(BucketRefusal::InvalidPart(multipart::part_number(number)?)))
+            }
         };
     }
 
     let Some(range) = input.range else { return Ok(whole) };
 
-    // Ignore the range unless `If-Range` is the current ETag (RFC 9110, section 13.1.5). A date never matches, because an object can change twice in a second.
+    // Ignore the range unless `If-Range` is the current ETag (RFC 9110, section 13.1.5). A date
+    // never matches, because an object can change twice in a second.
     if headers.get(IF_RANGE).is_some_and(|etag| *etag != quoted_etag(version)) {
         return Ok(whole);
     }
@@ -197,7 +221,8 @@ fn select<'a>(version: &'a OpenedVersion, input: &GetObjectInput, headers: &Head
         Ok(range) if range.is_empty() => Ok(whole),
         Ok(range) => Ok(Selection { span: range.into(), is_partial: true, digests: None }),
         Err(_) => {
-            let error = s3_error!(InvalidRange, "the range is not within the {size} bytes of the object");
+            let error =
+                s3_error!(InvalidRange, "the range is not within the {size} bytes of the object");
             Err(version::with_headers(error, [(CONTENT_RANGE, format!("bytes */{size}"))]))
         }
     }
@@ -216,7 +241,9 @@ fn stored_headers(version: &OpenedVersion, input: &GetObjectInput) -> HeaderMap 
 
     let mut headers = HeaderMap::new();
     for (name, is_overridden) in candidates {
-        if !is_overridden && let Some(value) = property::verbatim_header(&version.object.extended, name.as_str()) {
+        if !is_overridden
+            && let Some(value) = property::verbatim_header(&version.object.extended, name.as_str())
+        {
             headers.insert(name, value);
         }
     }
@@ -224,18 +251,25 @@ fn stored_headers(version: &OpenedVersion, input: &GetObjectInput) -> HeaderMap 
 }
 
 /// Builds the response, except for its body and the [`stored_headers`].
-fn describe(version: &OpenedVersion, selection: &Selection<'_>, input: &GetObjectInput) -> GetObjectOutput {
+fn describe(
+    version: &OpenedVersion,
+    selection: &Selection<'_>,
+    input: &GetObjectInput,
+) -> GetObjectOutput {
     let object = &version.object;
     let span = selection.span;
     let default_type = match object.file {
-        Some(_) => mime_guess::from_path(&input.key).first_raw().unwrap_or("application/octet-stream"),
+        Some(_) => {
+            mime_guess::from_path(&input.key).first_raw().unwrap_or("application/octet-stream")
+        }
         None => "application/x-directory",
     };
     let (metadata, omitted_count) = property::metadata(&object.extended);
     let retention = object.lock.retention;
 
     // Report a checksum only if the object has one, although a part can have one on its own.
-    let wants_checksum = input.checksum_mode.as_ref().is_some_and(|mode| mode.as_str() == ChecksumMode::ENABLED);
+    let wants_checksum =
+        input.checksum_mode.as_ref().is_some_and(|mode| mode.as_str() == ChecksumMode::ENABLED);
     let checksum = match (&version.digests.checksum, selection.digests) {
         (Some(object_checksum), Some(digests)) if wants_checksum => dto::Checksum {
             checksum_type: Some(digest::checksum_type(object_checksum.kind)),
@@ -245,7 +279,8 @@ fn describe(version: &OpenedVersion, selection: &Selection<'_>, input: &GetObjec
     };
 
     let nonzero = |count: usize| i32::try_from(count).ok().filter(|count| *count > 0);
-    let content_range = || format!("bytes {}-{}/{}", span.offset, span.end() - 1, object.summary.size);
+    let content_range =
+        || format!("bytes {}-{}/{}", span.offset, span.end() - 1, object.summary.size);
     let output = GetObjectOutput {
         accept_ranges: Some("bytes".to_owned()),
         cache_control: input.response_cache_control.clone(),
@@ -262,12 +297,16 @@ fn describe(version: &OpenedVersion, selection: &Selection<'_>, input: &GetObjec
         metadata: Some(metadata),
         missing_meta: nonzero(omitted_count),
         object_lock_legal_hold_status: object.lock.legal_hold.map(lock::show_hold),
-        object_lock_mode: retention.map(|retention| dto::ObjectLockMode::from_static(lock::mode_name(retention.mode))),
+        object_lock_mode: retention
+            .map(|retention| dto::ObjectLockMode::from_static(lock::mode_name(retention.mode))),
         object_lock_retain_until_date: retention.map(|retention| lock::timestamp(retention.until)),
         parts_count: input.part_number.and(nonzero(object.part_count.into())),
         tag_count: nonzero(tagging::stored(&object.extended).count()),
         version_id: version.version_id(),
-        website_redirect_location: property::header(&object.extended, "x-amz-website-redirect-location"),
+        website_redirect_location: property::header(
+            &object.extended,
+            "x-amz-website-redirect-location",
+        ),
         ..GetObjectOutput::default()
     };
     with_checksum!(checksum, output)

@@ -12,7 +12,9 @@ pub(super) fn parse(bucket: InodeId, key: &str) -> S3Result<ObjectKey> {
 
 /// Returns the version that a request names.
 pub(super) fn parse_version(id: Option<&str>) -> S3Result<Option<ObjectVersion>> {
-    id.map(str::parse).transpose().map_err(|_| s3_error!(InvalidArgument, "the version id is invalid"))
+    id.map(str::parse)
+        .transpose()
+        .map_err(|_| s3_error!(InvalidArgument, "the version id is invalid"))
 }
 
 /// Returns the multipart upload that a request names.

@@ -22,36 +22,54 @@ impl Operations {
         request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
     ) -> S3Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
         let rules = parse_rules(
-            request.input.lifecycle_configuration.as_ref().map_or(&[], |configuration| &configuration.rules),
+            request
+                .input
+                .lifecycle_configuration
+                .as_ref()
+                .map_or(&[], |configuration| &configuration.rules),
         )?;
-        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Lifecycle(rules)).await
+        Context::of(&request)?
+            .change_setting(&request.input.bucket, BucketChange::Lifecycle(rules))
+            .await
     }
 
     pub(super) async fn get_bucket_lifecycle_configuration(
         &self,
         request: S3Request<dto::GetBucketLifecycleConfigurationInput>,
     ) -> S3Result<S3Response<dto::GetBucketLifecycleConfigurationOutput>> {
-        let rules = Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.lifecycle;
+        let rules =
+            Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.lifecycle;
         if rules.is_empty() {
-            return Err(s3_error!(NoSuchLifecycleConfiguration, "the bucket has no lifecycle rules"));
+            return Err(s3_error!(
+                NoSuchLifecycleConfiguration,
+                "the bucket has no lifecycle rules"
+            ));
         }
 
         let rules = Some(rules.into_iter().map(show).collect());
-        Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput { rules, ..Default::default() }))
+        Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput {
+            rules,
+            ..Default::default()
+        }))
     }
 
     pub(super) async fn delete_bucket_lifecycle(
         &self,
         request: S3Request<dto::DeleteBucketLifecycleInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
-        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Lifecycle(Vec::new())).await
+        Context::of(&request)?
+            .change_setting(&request.input.bucket, BucketChange::Lifecycle(Vec::new()))
+            .await
     }
 }
 
 /// Validates S3 lifecycle rules, and converts them to the stored form.
 fn parse_rules(input: &[dto::LifecycleRule]) -> S3Result<Vec<LifecycleRule>> {
     if !(1..=LIFECYCLE_RULES_MAX).contains(&input.len()) {
-        return Err(s3_error!(MalformedXML, "a lifecycle configuration has 1 to {LIFECYCLE_RULES_MAX} rules"));
+        return Err(s3_error!(
+            MalformedXML,
+            "a lifecycle configuration has 1 to {LIFECYCLE_RULES_MAX} rules"
+        ));
     }
     let mut rules = input.iter().map(parse).collect::<S3Result<Vec<_>>>()?;
 
@@ -63,7 +81,8 @@ fn parse_rules(input: &[dto::LifecycleRule]) -> S3Result<Vec<LifecycleRule>> {
     }
 
     // Give each unnamed rule the next unused id of the form `rule-N`.
-    let free_ids = (1..).map(|number: usize| format!("rule-{number}")).filter(|id| !ids.contains(id));
+    let free_ids =
+        (1..).map(|number: usize| format!("rule-{number}")).filter(|id| !ids.contains(id));
     for (rule, id) in rules.iter_mut().filter(|rule| rule.id.is_empty()).zip(free_ids) {
         rule.id = id;
     }
@@ -81,22 +100,36 @@ fn parse(input: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
 
     let id = input.id.clone().unwrap_or_default();
     if id.chars().count() > ID_CHARACTERS_MAX {
-        return Err(s3_error!(InvalidArgument, "the id of a rule has at most {ID_CHARACTERS_MAX} characters"));
+        return Err(s3_error!(
+            InvalidArgument,
+            "the id of a rule has at most {ID_CHARACTERS_MAX} characters"
+        ));
     }
 
-    let mut rule = LifecycleRule { id, is_enabled, filter: parse_filter(input)?, ..LifecycleRule::default() };
+    let mut rule =
+        LifecycleRule { id, is_enabled, filter: parse_filter(input)?, ..LifecycleRule::default() };
     if let Some(expiration) = &input.expiration {
         // Some clients send `ExpiredObjectDeleteMarker` as `false` along with the days or the date.
         match (expiration.days, &expiration.date, expiration.expired_object_delete_marker) {
-            (days @ Some(_), None, None | Some(false)) => rule.expiry = Some(ObjectExpiry::Days(parse_days(days)?)),
-            (None, Some(date), None | Some(false)) => rule.expiry = Some(ObjectExpiry::Date(parse_date(date)?)),
+            (days @ Some(_), None, None | Some(false)) => {
+                rule.expiry = Some(ObjectExpiry::Days(parse_days(days)?))
+            }
+            (None, Some(date), None | Some(false)) => {
+                rule.expiry = Some(ObjectExpiry::Date(parse_date(date)?))
+            }
             (None, None, Some(removes)) => rule.removes_lone_markers = removes,
-            _ => return Err(s3_error!(MalformedXML, "Expiration has one of Days, Date and ExpiredObjectDeleteMarker")),
+            _ => {
+                return Err(s3_error!(
+                    MalformedXML,
+                    "Expiration has one of Days, Date and ExpiredObjectDeleteMarker"
+                ));
+            }
         }
     }
     if let Some(expiration) = &input.noncurrent_version_expiration {
         rule.older_version_days = Some(parse_days(expiration.noncurrent_days)?);
-        rule.older_versions_kept = expiration.newer_noncurrent_versions.map(parse_kept).transpose()?;
+        rule.older_versions_kept =
+            expiration.newer_noncurrent_versions.map(parse_kept).transpose()?;
     }
     if let Some(abort) = &input.abort_incomplete_multipart_upload {
         rule.multipart_days = Some(parse_days(abort.days_after_initiation)?);
@@ -109,14 +142,21 @@ fn parse(input: &dto::LifecycleRule) -> S3Result<LifecycleRule> {
 /// Refuses a rule with a transition, without an action, or with an unsuitable filter.
 fn check_actions(input: &dto::LifecycleRule, rule: &LifecycleRule) -> S3Result<()> {
     // Report an invalid date in a transition first, although all transitions are refused.
-    for date in input.transitions.iter().flatten().filter_map(|transition| transition.date.as_ref()) {
+    for date in input.transitions.iter().flatten().filter_map(|transition| transition.date.as_ref())
+    {
         parse_date(date)?;
     }
     if input.transitions.is_some() || input.noncurrent_version_transitions.is_some() {
-        return Err(s3_error!(NotImplemented, "transitions are not supported: there is only one storage class"));
+        return Err(s3_error!(
+            NotImplemented,
+            "transitions are not supported: there is only one storage class"
+        ));
     }
 
-    if input.expiration.is_none() && rule.older_version_days.is_none() && rule.multipart_days.is_none() {
+    if input.expiration.is_none()
+        && rule.older_version_days.is_none()
+        && rule.multipart_days.is_none()
+    {
         return Err(s3_error!(InvalidRequest, "a rule needs at least one action"));
     }
 
@@ -124,7 +164,10 @@ fn check_actions(input: &dto::LifecycleRule, rule: &LifecycleRule) -> S3Result<(
     let filters_by_tag_or_size =
         !filter.tags.is_empty() || filter.larger_than.is_some() || filter.smaller_than.is_some();
     if filters_by_tag_or_size && (rule.removes_lone_markers || rule.multipart_days.is_some()) {
-        return Err(s3_error!(InvalidRequest, "delete markers and multipart uploads can only be selected by a prefix"));
+        return Err(s3_error!(
+            InvalidRequest,
+            "delete markers and multipart uploads can only be selected by a prefix"
+        ));
     }
     Ok(())
 }
@@ -133,7 +176,11 @@ fn check_actions(input: &dto::LifecycleRule, rule: &LifecycleRule) -> S3Result<(
 fn parse_filter(rule: &dto::LifecycleRule) -> S3Result<ObjectFilter> {
     let filter = match (&rule.prefix, &rule.filter) {
         (Some(prefix), None) => {
-            return Ok(ObjectFilter { prefix: prefix.clone(), is_bare_prefix: true, ..ObjectFilter::default() });
+            return Ok(ObjectFilter {
+                prefix: prefix.clone(),
+                is_bare_prefix: true,
+                ..ObjectFilter::default()
+            });
         }
         (None, Some(filter)) => filter,
         _ => return Err(s3_error!(MalformedXML, "a rule has either a Filter or a Prefix")),
@@ -147,17 +194,26 @@ fn parse_filter(rule: &dto::LifecycleRule) -> S3Result<ObjectFilter> {
         object_size_less_than: filter.object_size_less_than,
     };
     if count_conditions(&top_level) + usize::from(filter.and.is_some()) > 1 {
-        return Err(s3_error!(MalformedXML, "a Filter with several conditions has them all in And"));
+        return Err(s3_error!(
+            MalformedXML,
+            "a Filter with several conditions has them all in And"
+        ));
     }
     let conditions = filter.and.as_ref().unwrap_or(&top_level);
 
     let size = |bytes: Option<i64>| {
-        bytes.map(u64::try_from).transpose().map_err(|_| s3_error!(InvalidArgument, "a size is negative"))
+        bytes
+            .map(u64::try_from)
+            .transpose()
+            .map_err(|_| s3_error!(InvalidArgument, "a size is negative"))
     };
     let larger_than = size(conditions.object_size_greater_than)?;
     let smaller_than = size(conditions.object_size_less_than)?;
     if smaller_than.is_some_and(|limit| limit <= larger_than.unwrap_or(0)) {
-        return Err(s3_error!(InvalidArgument, "no object has a size between the limits of the filter"));
+        return Err(s3_error!(
+            InvalidArgument,
+            "no object has a size between the limits of the filter"
+        ));
     }
 
     let tags = parse_tags(conditions.tags.as_deref().unwrap_or_default())?;
@@ -166,7 +222,8 @@ fn parse_filter(rule: &dto::LifecycleRule) -> S3Result<ObjectFilter> {
 }
 
 fn count_conditions(conditions: &dto::LifecycleRuleAndOperator) -> usize {
-    let sizes = conditions.object_size_greater_than.iter().chain(&conditions.object_size_less_than).count();
+    let sizes =
+        conditions.object_size_greater_than.iter().chain(&conditions.object_size_less_than).count();
     usize::from(conditions.prefix.is_some()) + conditions.tags.as_ref().map_or(0, Vec::len) + sizes
 }
 
@@ -178,8 +235,12 @@ fn parse_days(days: Option<i32>) -> S3Result<u32> {
 
 /// Parses `NewerNoncurrentVersions`, the number of older versions that a rule keeps.
 fn parse_kept(versions: i32) -> S3Result<u8> {
-    let versions = u8::try_from(versions).ok().filter(|versions| (1..=OLDER_VERSIONS_KEPT_MAX).contains(versions));
-    versions.ok_or_else(|| s3_error!(InvalidArgument, "NewerNoncurrentVersions is from 1 to {OLDER_VERSIONS_KEPT_MAX}"))
+    let versions = u8::try_from(versions)
+        .ok()
+        .filter(|versions| (1..=OLDER_VERSIONS_KEPT_MAX).contains(versions));
+    versions.ok_or_else(|| {
+        s3_error!(InvalidArgument, "NewerNoncurrentVersions is from 1 to {OLDER_VERSIONS_KEPT_MAX}")
+    })
 }
 
 fn parse_date(date: &dto::Timestamp) -> S3Result<WallTime> {
@@ -192,7 +253,9 @@ fn show(rule: LifecycleRule) -> dto::LifecycleRule {
     let number = |days: u32| Some(i32::try_from(days).unwrap_or(i32::MAX));
     let has_other_action = rule.older_version_days.is_some() || rule.multipart_days.is_some();
     let expiration = match rule.expiry {
-        Some(ObjectExpiry::Days(days)) => Some(dto::LifecycleExpiration { days: number(days), ..Default::default() }),
+        Some(ObjectExpiry::Days(days)) => {
+            Some(dto::LifecycleExpiration { days: number(days), ..Default::default() })
+        }
         Some(ObjectExpiry::Date(date)) => {
             Some(dto::LifecycleExpiration { date: Some(timestamp(date)), ..Default::default() })
         }
@@ -204,20 +267,23 @@ fn show(rule: LifecycleRule) -> dto::LifecycleRule {
         }),
     };
 
-    let status = if rule.is_enabled { ExpirationStatus::ENABLED } else { ExpirationStatus::DISABLED };
+    let status =
+        if rule.is_enabled { ExpirationStatus::ENABLED } else { ExpirationStatus::DISABLED };
     dto::LifecycleRule {
         id: Some(rule.id),
         status: ExpirationStatus::from_static(status),
         prefix: rule.filter.is_bare_prefix.then(|| rule.filter.prefix.clone()),
         filter: (!rule.filter.is_bare_prefix).then(|| show_filter(rule.filter)),
         expiration,
-        noncurrent_version_expiration: rule.older_version_days.map(|days| dto::NoncurrentVersionExpiration {
-            noncurrent_days: number(days),
-            newer_noncurrent_versions: rule.older_versions_kept.map(i32::from),
+        noncurrent_version_expiration: rule.older_version_days.map(|days| {
+            dto::NoncurrentVersionExpiration {
+                noncurrent_days: number(days),
+                newer_noncurrent_versions: rule.older_versions_kept.map(i32::from),
+            }
         }),
-        abort_incomplete_multipart_upload: rule
-            .multipart_days
-            .map(|days| dto::AbortIncompleteMultipartUpload { days_after_initiation: number(days) }),
+        abort_incomplete_multipart_upload: rule.multipart_days.map(|days| {
+            dto::AbortIncompleteMultipartUpload { days_after_initiation: number(days) }
+        }),
         transitions: None,
         noncurrent_version_transitions: None,
     }
@@ -226,7 +292,8 @@ fn show(rule: LifecycleRule) -> dto::LifecycleRule {
 /// Converts a stored filter to its S3 form, which uses `And` only for several conditions.
 fn show_filter(filter: ObjectFilter) -> dto::LifecycleRuleFilter {
     let size = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-    let tags = filter.tags.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) });
+    let tags =
+        filter.tags.into_iter().map(|(key, value)| dto::Tag { key: Some(key), value: Some(value) });
     let conditions = dto::LifecycleRuleAndOperator {
         prefix: Some(filter.prefix).filter(|prefix| !prefix.is_empty()),
         tags: Some(tags.collect()),

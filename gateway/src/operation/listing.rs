@@ -1,6 +1,7 @@
 //! The listings of a bucket: its objects, their versions, and its multipart uploads.
 //!
-//! The leader selects and orders the keys. Each request names the key after which its page begins, so the gateway keeps no state between pages.
+//! The leader selects and orders the keys. Each request names the key after which its page begins,
+//! so the gateway keeps no state between pages.
 
 use super::{Operations, acl, digest, key, multipart};
 use crate::context::Context;
@@ -19,7 +20,8 @@ use std::str::FromStr;
 
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 /// The characters that `encoding-type=url` escapes.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'*');
+const ESCAPED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'*');
 
 impl Operations {
     pub(super) async fn list_objects(
@@ -28,9 +30,12 @@ impl Operations {
     ) -> S3Result<S3Response<dto::ListObjectsOutput>> {
         let context = Context::of(&request)?;
         let input = request.input;
-        let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+        let query =
+            KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
         let marker = input.marker.unwrap_or_default();
-        let page = query.run(&context, &input.bucket, &marker, |keys| context.client().objects().list(keys)).await?;
+        let page = query
+            .run(&context, &input.bucket, &marker, |keys| context.client().objects().list(keys))
+            .await?;
 
         Ok(S3Response::new(dto::ListObjectsOutput {
             name: Some(input.bucket),
@@ -53,17 +58,21 @@ impl Operations {
     ) -> S3Result<S3Response<dto::ListObjectsV2Output>> {
         let context = Context::of(&request)?;
         let input = request.input;
-        let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+        let query =
+            KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
 
         // The continuation token is the last key of the previous page, in Base64.
         let after = match input.continuation_token.as_deref().filter(|token| !token.is_empty()) {
             Some(token) => {
-                let key = URL_SAFE_NO_PAD.decode(token).ok().and_then(|key| String::from_utf8(key).ok());
+                let key =
+                    URL_SAFE_NO_PAD.decode(token).ok().and_then(|key| String::from_utf8(key).ok());
                 key.ok_or_else(|| s3_error!(InvalidArgument, "the continuation token is invalid"))?
             }
             None => input.start_after.clone().unwrap_or_default(),
         };
-        let page = query.run(&context, &input.bucket, &after, |keys| context.client().objects().list(keys)).await?;
+        let page = query
+            .run(&context, &input.bucket, &after, |keys| context.client().objects().list(keys))
+            .await?;
 
         Ok(S3Response::new(dto::ListObjectsV2Output {
             name: Some(input.bucket),
@@ -89,7 +98,8 @@ impl Operations {
     ) -> S3Result<S3Response<dto::ListObjectVersionsOutput>> {
         let context = Context::of(&request)?;
         let input = request.input;
-        let query = KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
+        let query =
+            KeyQuery::new(input.prefix, input.delimiter, input.max_keys, input.encoding_type)?;
         let marker = input.key_marker.unwrap_or_default();
         let id_marker = input.version_id_marker.unwrap_or_default();
         let after = parse_id_marker(&marker, &id_marker)?;
@@ -97,7 +107,9 @@ impl Operations {
         let list = |keys| context.client().objects().list_versions(keys, after);
         let page = query.run(&context, &input.bucket, &marker, list).await?;
 
-        let entries = items(&page).map(|summary| query.version(summary, &page.owner)).collect::<S3Result<Vec<_>>>()?;
+        let entries = items(&page)
+            .map(|summary| query.version(summary, &page.owner))
+            .collect::<S3Result<Vec<_>>>()?;
         let next_key = next_page_marker(&page, |version| &version.key);
         let head = dto::ListObjectVersionsOutput {
             common_prefixes: query.common_prefixes(&page)?,
@@ -108,7 +120,8 @@ impl Operations {
             max_keys: Some(query.max_keys),
             name: Some(input.bucket),
             next_key_marker: query.encode_some(next_key)?,
-            next_version_id_marker: next_page_item(&page).map(|summary| summary.version.to_string()),
+            next_version_id_marker: next_page_item(&page)
+                .map(|summary| summary.version.to_string()),
             prefix: query.prefix()?,
             version_id_marker: Some(id_marker),
             versions: None,
@@ -128,10 +141,15 @@ impl Operations {
     ) -> S3Result<S3Response<dto::ListMultipartUploadsOutput>> {
         let context = Context::of(&request)?;
         let input = request.input;
-        let query = KeyQuery::new(input.prefix, input.delimiter, input.max_uploads, input.encoding_type)?;
+        let query =
+            KeyQuery::new(input.prefix, input.delimiter, input.max_uploads, input.encoding_type)?;
         let marker = input.key_marker.unwrap_or_default();
         // Without a key marker, the upload id marker is ignored. For versions, that is an error.
-        let id_marker = if marker.is_empty() { String::new() } else { input.upload_id_marker.unwrap_or_default() };
+        let id_marker = if marker.is_empty() {
+            String::new()
+        } else {
+            input.upload_id_marker.unwrap_or_default()
+        };
         let after = parse_id_marker(&marker, &id_marker)?;
 
         let list = |keys| context.client().objects().list_multiparts(keys, after);
@@ -149,7 +167,9 @@ impl Operations {
             next_upload_id_marker: next_page_item(&page).map(|upload| upload.id.to_string()),
             prefix: query.prefix()?,
             upload_id_marker: Some(id_marker),
-            uploads: Some(items(&page).map(|upload| query.upload(upload)).collect::<S3Result<_>>()?),
+            uploads: Some(
+                items(&page).map(|upload| query.upload(upload)).collect::<S3Result<_>>()?,
+            ),
             encoding_type: query.encoding,
             request_charged: None,
         }))
@@ -163,12 +183,16 @@ enum VersionEntry {
 
 /// The XML body of a ListObjectVersions response.
 ///
-/// Versions and delete markers are interleaved: by key, newest first. s3s would write all markers before all versions, but clients rely on the order to tell which version a marker hides.
+/// Versions and delete markers are interleaved: by key, newest first. s3s would write all markers
+/// before all versions, but clients rely on the order to tell which version a marker hides.
 #[derive(Clone)]
 struct VersionListing(Bytes);
 
 impl VersionListing {
-    fn write(head: &dto::ListObjectVersionsOutput, entries: &[VersionEntry]) -> S3Result<VersionListing> {
+    fn write(
+        head: &dto::ListObjectVersionsOutput,
+        entries: &[VersionEntry],
+    ) -> S3Result<VersionListing> {
         let mut document = Vec::new();
         let mut xml = Serializer::new(&mut document);
 
@@ -238,7 +262,13 @@ impl KeyQuery {
             let prefix = self.prefix.clone();
             let delimiter = self.delimiter.clone();
             let after = after.to_owned();
-            let page = list(KeySelection { bucket, prefix, delimiter, after, limit: self.max_keys.unsigned_abs() });
+            let page = list(KeySelection {
+                bucket,
+                prefix,
+                delimiter,
+                after,
+                limit: self.max_keys.unsigned_abs(),
+            });
             async { page.await.map_err(error::of_client) }
         };
 
@@ -253,7 +283,10 @@ impl KeyQuery {
         match self.encoding {
             Some(_) => Ok(utf8_percent_encode(key, ESCAPED).to_string()),
             None if key.chars().all(key::fits_xml) => Ok(key.to_owned()),
-            None => Err(s3_error!(InvalidArgument, "XML cannot have the key {key:?}; list with encoding-type=url")),
+            None => Err(s3_error!(
+                InvalidArgument,
+                "XML cannot have the key {key:?}; list with encoding-type=url"
+            )),
         }
     }
 
@@ -271,19 +304,29 @@ impl KeyQuery {
 
     fn common_prefixes<T>(&self, page: &KeyPage<T>) -> S3Result<Option<Vec<CommonPrefix>>> {
         let prefixes = page.items.iter().filter_map(|item| match item {
-            KeyItem::Prefix(prefix) => Some(self.encode_some(Some(prefix)).map(|prefix| CommonPrefix { prefix })),
+            KeyItem::Prefix(prefix) => {
+                Some(self.encode_some(Some(prefix)).map(|prefix| CommonPrefix { prefix }))
+            }
             KeyItem::One(_) => None,
         });
         prefixes.collect::<S3Result<_>>().map(Some)
     }
 
-    fn objects(&self, page: &KeyPage<ObjectSummary>, has_owner: bool) -> S3Result<Vec<dto::Object>> {
+    fn objects(
+        &self,
+        page: &KeyPage<ObjectSummary>,
+        has_owner: bool,
+    ) -> S3Result<Vec<dto::Object>> {
         let owner = has_owner.then_some(page.owner.as_str());
         items(page).map(|summary| self.object(summary, owner)).collect()
     }
 
     fn object(&self, summary: &ObjectSummary, owner: Option<&str>) -> S3Result<dto::Object> {
-        let kind = summary.digests.as_ref().and_then(|digests| digests.checksum.as_ref()).map(|checksum| checksum.kind);
+        let kind = summary
+            .digests
+            .as_ref()
+            .and_then(|digests| digests.checksum.as_ref())
+            .map(|checksum| checksum.kind);
         Ok(dto::Object {
             checksum_algorithm: kind.map(|kind| vec![digest::algorithm(kind)]),
             checksum_type: kind.map(digest::checksum_type),
@@ -298,14 +341,23 @@ impl KeyQuery {
     }
 
     fn version(&self, summary: &ObjectSummary, owner: &str) -> S3Result<VersionEntry> {
-        let dto::Object { checksum_algorithm, checksum_type, e_tag, key, last_modified, owner, size, .. } =
-            self.object(summary, Some(owner))?;
+        let dto::Object {
+            checksum_algorithm,
+            checksum_type,
+            e_tag,
+            key,
+            last_modified,
+            owner,
+            size,
+            ..
+        } = self.object(summary, Some(owner))?;
         let is_latest = Some(summary.is_latest);
         let version_id = Some(summary.version.to_string());
 
         // Only delete markers have no digests.
         if summary.digests.is_none() {
-            let marker = dto::DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id };
+            let marker =
+                dto::DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id };
             return Ok(VersionEntry::Marker(marker));
         }
 
@@ -319,7 +371,9 @@ impl KeyQuery {
             owner,
             restore_status: None,
             size,
-            storage_class: Some(dto::ObjectVersionStorageClass::from_static(StorageClass::STANDARD)),
+            storage_class: Some(dto::ObjectVersionStorageClass::from_static(
+                StorageClass::STANDARD,
+            )),
             version_id,
         }))
     }
@@ -376,6 +430,9 @@ fn parse_id_marker<I: FromStr>(marker: &str, id: &str) -> S3Result<Option<I>> {
 
     match id.parse() {
         Ok(id) if !marker.is_empty() => Ok(Some(id)),
-        _ => Err(s3_error!(InvalidArgument, "the id marker is invalid, or the key marker is missing")),
+        _ => Err(s3_error!(
+            InvalidArgument,
+            "the id marker is invalid, or the key marker is missing"
+        )),
     }
 }

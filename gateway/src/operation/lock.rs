@@ -1,6 +1,7 @@
 //! Object lock: a bucket's default retention, and a version's retention and legal hold.
 //!
-//! This module only converts requests and responses. The state machine decides which changes a lock allows.
+//! This module only converts requests and responses. The state machine decides which changes a lock
+//! allows.
 
 use super::version::{Lookup, OpenedVersion};
 use super::{Operations, key};
@@ -8,8 +9,8 @@ use crate::context::Context;
 use crate::error;
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{
-    BucketChange, BucketRefusal, ChangeObject, Locking, ObjectChange, ObjectLock, ObjectRetention, RetentionMode,
-    RetentionPeriod,
+    BucketChange, BucketRefusal, ChangeObject, Locking, ObjectChange, ObjectLock, ObjectRetention,
+    RetentionMode, RetentionPeriod,
 };
 use http::StatusCode;
 use s3s::dto::{self, ObjectLockEnabled, ObjectLockLegalHoldStatus, ObjectLockMode, Timestamp};
@@ -27,12 +28,18 @@ impl Operations {
     ) -> S3Result<S3Response<dto::PutObjectLockConfigurationOutput>> {
         let is_enabled = |status: &ObjectLockEnabled| status.as_str() == ObjectLockEnabled::ENABLED;
         let configuration = match &request.input.object_lock_configuration {
-            Some(configuration) if configuration.object_lock_enabled.as_ref().is_some_and(is_enabled) => configuration,
+            Some(configuration)
+                if configuration.object_lock_enabled.as_ref().is_some_and(is_enabled) =>
+            {
+                configuration
+            }
             _ => return Err(s3_error!(MalformedXML, "ObjectLockEnabled must be Enabled")),
         };
 
         let default = configuration.rule.as_ref().map(parse_default).transpose()?;
-        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Locking(Locking { default })).await
+        Context::of(&request)?
+            .change_setting(&request.input.bucket, BucketChange::Locking(Locking { default }))
+            .await
     }
 
     pub(super) async fn get_object_lock_configuration(
@@ -40,8 +47,9 @@ impl Operations {
         request: S3Request<dto::GetObjectLockConfigurationInput>,
     ) -> S3Result<S3Response<dto::GetObjectLockConfigurationOutput>> {
         let locking = Context::of(&request)?.usable_bucket(&request.input.bucket).await?.locking;
-        let locking =
-            locking.ok_or_else(|| s3_error!(ObjectLockConfigurationNotFoundError, "{}", BucketRefusal::NoLocking))?;
+        let locking = locking.ok_or_else(|| {
+            s3_error!(ObjectLockConfigurationNotFoundError, "{}", BucketRefusal::NoLocking)
+        })?;
 
         let rule = locking.default.map(|(mode, period)| {
             let (days, years) = match period {
@@ -49,11 +57,14 @@ impl Operations {
                 RetentionPeriod::Years(years) => (None, years.try_into().ok()),
             };
             let mode = Some(dto::ObjectLockRetentionMode::from_static(mode_name(mode)));
-            dto::ObjectLockRule { default_retention: Some(dto::DefaultRetention { mode, days, years }) }
+            dto::ObjectLockRule {
+                default_retention: Some(dto::DefaultRetention { mode, days, years }),
+            }
         });
 
         let object_lock_enabled = Some(ObjectLockEnabled::from_static(ObjectLockEnabled::ENABLED));
-        let object_lock_configuration = Some(dto::ObjectLockConfiguration { object_lock_enabled, rule });
+        let object_lock_configuration =
+            Some(dto::ObjectLockConfiguration { object_lock_enabled, rule });
         Ok(S3Response::new(dto::GetObjectLockConfigurationOutput { object_lock_configuration }))
     }
 
@@ -64,11 +75,18 @@ impl Operations {
         let context = Context::of(&request)?;
         let input = &request.input;
 
-        let document =
-            input.retention.as_ref().ok_or_else(|| s3_error!(MalformedXML, "the request has no retention"))?;
+        let document = input
+            .retention
+            .as_ref()
+            .ok_or_else(|| s3_error!(MalformedXML, "the request has no retention"))?;
         let mode = document.mode.as_ref().map(|mode| mode.as_str());
         let until = document.retain_until_date.as_ref();
-        let retention = parse_retention(mode, until, context.world().wall_clock.now(), S3ErrorCode::MalformedXML)?;
+        let retention = parse_retention(
+            mode,
+            until,
+            context.world().wall_clock.now(),
+            S3ErrorCode::MalformedXML,
+        )?;
 
         let bypasses_governance = input.bypass_governance_retention == Some(true);
         let change = ObjectChange::Retention { retention, bypasses_governance };
@@ -81,7 +99,9 @@ impl Operations {
     ) -> S3Result<S3Response<dto::GetObjectRetentionOutput>> {
         let context = Context::of(&request)?;
         let input = &request.input;
-        let lock = lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
+        let lock =
+            lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref()))
+                .await?;
 
         let retention = lock.retention.ok_or_else(|| never_set("retention"))?;
         let retention = Some(dto::ObjectLockRetention {
@@ -98,7 +118,8 @@ impl Operations {
         let context = Context::of(&request)?;
         let input = &request.input;
         let status = input.legal_hold.as_ref().and_then(|hold| hold.status.as_ref());
-        let is_held = parse_hold(status.map_or("", |status| status.as_str()), S3ErrorCode::MalformedXML)?;
+        let is_held =
+            parse_hold(status.map_or("", |status| status.as_str()), S3ErrorCode::MalformedXML)?;
 
         let change = ObjectChange::LegalHold(is_held);
         change_lock(&context, &input.bucket, &input.key, input.version_id.as_deref(), &change).await
@@ -110,10 +131,14 @@ impl Operations {
     ) -> S3Result<S3Response<dto::GetObjectLegalHoldOutput>> {
         let context = Context::of(&request)?;
         let input = &request.input;
-        let lock = lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref())).await?;
+        let lock =
+            lock_of(&context, Lookup::new(&input.bucket, &input.key, input.version_id.as_deref()))
+                .await?;
 
         let status = Some(show_hold(lock.legal_hold.ok_or_else(|| never_set("legal hold"))?));
-        Ok(S3Response::new(dto::GetObjectLegalHoldOutput { legal_hold: Some(dto::ObjectLockLegalHold { status }) }))
+        Ok(S3Response::new(dto::GetObjectLegalHoldOutput {
+            legal_hold: Some(dto::ObjectLockLegalHold { status }),
+        }))
     }
 }
 
@@ -136,7 +161,8 @@ async fn change_lock<O: Default>(
 ) -> S3Result<S3Response<O>> {
     let version = key::parse_version(version)?;
     let change = |bucket| async move {
-        let change = ChangeObject { key: key::parse(bucket, key)?, version, change: change.clone() };
+        let change =
+            ChangeObject { key: key::parse(bucket, key)?, version, change: change.clone() };
         context.client().objects().change(&change).await.map_err(error::of_client)
     };
 
@@ -152,8 +178,15 @@ pub(super) fn of_headers(
     now: WallTime,
 ) -> S3Result<ObjectLock> {
     Ok(ObjectLock {
-        retention: parse_retention(mode.map(ObjectLockMode::as_str), until, now, S3ErrorCode::InvalidArgument)?,
-        legal_hold: hold.map(|status| parse_hold(status.as_str(), S3ErrorCode::InvalidArgument)).transpose()?,
+        retention: parse_retention(
+            mode.map(ObjectLockMode::as_str),
+            until,
+            now,
+            S3ErrorCode::InvalidArgument,
+        )?,
+        legal_hold: hold
+            .map(|status| parse_hold(status.as_str(), S3ErrorCode::InvalidArgument))
+            .transpose()?,
     })
 }
 
@@ -161,20 +194,25 @@ pub(super) fn of_headers(
 ///
 /// The time is rounded up to milliseconds, so that a retention never gets shorter.
 pub(super) fn wall_time(time: &Timestamp) -> Option<WallTime> {
-    let nanoseconds = u128::try_from(OffsetDateTime::from(time.clone()).unix_timestamp_nanos()).ok()?;
+    let nanoseconds =
+        u128::try_from(OffsetDateTime::from(time.clone()).unix_timestamp_nanos()).ok()?;
     nanoseconds.div_ceil(MILLISECOND_NS).try_into().ok().map(WallTime)
 }
 
 /// Converts a time into an S3 timestamp, capped at the year 9999.
 pub(super) fn timestamp(time: WallTime) -> Timestamp {
-    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * MILLISECOND_NS as i128);
+    let time =
+        OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * MILLISECOND_NS as i128);
     time.unwrap_or(Date::MAX.midnight().assume_utc()).into()
 }
 
 /// Parses a bucket's default retention.
 fn parse_default(rule: &dto::ObjectLockRule) -> S3Result<(RetentionMode, RetentionPeriod)> {
     let retention = rule.default_retention.clone().unwrap_or_default();
-    let mode = parse_mode(retention.mode.as_ref().map_or("", |mode| mode.as_str()), S3ErrorCode::MalformedXML)?;
+    let mode = parse_mode(
+        retention.mode.as_ref().map_or("", |mode| mode.as_str()),
+        S3ErrorCode::MalformedXML,
+    )?;
 
     let period = match (retention.days, retention.years) {
         (Some(days), None) => days.try_into().map(RetentionPeriod::Days),
@@ -183,7 +221,9 @@ fn parse_default(rule: &dto::ObjectLockRule) -> S3Result<(RetentionMode, Retenti
     };
 
     match period {
-        Ok(period) if (1..=DEFAULT_RETENTION_MAX.days()).contains(&period.days()) => Ok((mode, period)),
+        Ok(period) if (1..=DEFAULT_RETENTION_MAX.days()).contains(&period.days()) => {
+            Ok((mode, period))
+        }
         _ => Err(error::custom(
             "InvalidRetentionPeriod",
             StatusCode::BAD_REQUEST,
@@ -206,7 +246,8 @@ fn parse_retention(
         (Some(mode), Some(until)) => {
             let mode = parse_mode(mode, malformed)?;
             let until = wall_time(until).filter(|until| *until > now);
-            let until = until.ok_or_else(|| s3_error!(InvalidArgument, "a retention must end in the future"))?;
+            let until = until
+                .ok_or_else(|| s3_error!(InvalidArgument, "a retention must end in the future"))?;
             Ok(Some(ObjectRetention { mode, until }))
         }
         _ => Err(S3Error::with_message(malformed, "a retention needs both a mode and a date")),
@@ -214,8 +255,12 @@ fn parse_retention(
 }
 
 fn parse_mode(name: &str, malformed: S3ErrorCode) -> S3Result<RetentionMode> {
-    let mode = [RetentionMode::Governance, RetentionMode::Compliance].into_iter().find(|mode| mode_name(*mode) == name);
-    mode.ok_or_else(|| S3Error::with_message(malformed, "the mode of a retention is GOVERNANCE or COMPLIANCE"))
+    let mode = [RetentionMode::Governance, RetentionMode::Compliance]
+        .into_iter()
+        .find(|mode| mode_name(*mode) == name);
+    mode.ok_or_else(|| {
+        S3Error::with_message(malformed, "the mode of a retention is GOVERNANCE or COMPLIANCE")
+    })
 }
 
 /// Returns the S3 name of a retention mode.
@@ -236,7 +281,8 @@ fn parse_hold(status: &str, malformed: S3ErrorCode) -> S3Result<bool> {
 
 /// Returns the S3 status of a legal hold: `ON` or `OFF`.
 pub(super) fn show_hold(is_held: bool) -> ObjectLockLegalHoldStatus {
-    let status = if is_held { ObjectLockLegalHoldStatus::ON } else { ObjectLockLegalHoldStatus::OFF };
+    let status =
+        if is_held { ObjectLockLegalHoldStatus::ON } else { ObjectLockLegalHoldStatus::OFF };
     ObjectLockLegalHoldStatus::from_static(status)
 }
 

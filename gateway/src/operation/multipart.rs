@@ -20,9 +20,16 @@ impl Operations {
     ) -> S3Result<S3Response<dto::CreateMultipartUploadOutput>> {
         let context = &Context::of(&request)?;
         let input = &request.input;
-        let checksum = match (digest::parse_algorithm(input.checksum_algorithm.as_ref())?, &input.checksum_type) {
-            (Some(algorithm), checksum_type) => Some(digest::parse_kind(algorithm, checksum_type.as_ref())?),
-            (None, Some(_)) => return Err(s3_error!(InvalidRequest, "a checksum type needs an algorithm")),
+        let checksum = match (
+            digest::parse_algorithm(input.checksum_algorithm.as_ref())?,
+            &input.checksum_type,
+        ) {
+            (Some(algorithm), checksum_type) => {
+                Some(digest::parse_kind(algorithm, checksum_type.as_ref())?)
+            }
+            (None, Some(_)) => {
+                return Err(s3_error!(InvalidRequest, "a checksum type needs an algorithm"));
+            }
             (None, None) => None,
         };
         let properties = &stated_properties!(input).check(&request, &input.bucket).await?;
@@ -30,7 +37,10 @@ impl Operations {
         let create = |bucket| async move {
             let key = key::parse(bucket, &input.key)?;
             if key.is_directory {
-                return Err(s3_error!(InvalidArgument, "a key that ends with a slash is a directory, without parts"));
+                return Err(s3_error!(
+                    InvalidArgument,
+                    "a key that ends with a slash is a directory, without parts"
+                ));
             }
             let create = CreateMultipart { key, properties: properties.clone(), checksum };
             context.client().objects().create_multipart(&create).await.map_err(error::of_client)
@@ -60,11 +70,21 @@ impl Operations {
         let algorithm = info.checksum.map(|kind| kind.algorithm);
         let body = RequestBody::new(&request, stream, algorithm)?;
 
-        let target =
-            |digests| CommitTarget::Part(Box::new(NewPart { upload: upload.clone(), number, digests: Some(digests) }));
-        let part = body.store(&input.bucket, |_, source| put::upload(context, &upload.key, source, target)).await?;
+        let target = |digests| {
+            CommitTarget::Part(Box::new(NewPart {
+                upload: upload.clone(),
+                number,
+                digests: Some(digests),
+            }))
+        };
+        let part = body
+            .store(&input.bucket, |_, source| put::upload(context, &upload.key, source, target))
+            .await?;
 
-        let output = dto::UploadPartOutput { e_tag: Some(digest::etag(&part.digests)), ..Default::default() };
+        let output = dto::UploadPartOutput {
+            e_tag: Some(digest::etag(&part.digests)),
+            ..Default::default()
+        };
         Ok(S3Response::new(with_checksum!(digest::checksum(&part.digests), output)))
     }
 
@@ -76,7 +96,8 @@ impl Operations {
         let input = &request.input;
 
         if let Some(expected_time) = &input.if_match_initiated_time {
-            // An upload's start time never changes, so this check need not be atomic with the abort.
+            // An upload's start time never changes, so this check need not be atomic with the
+            // abort.
             let (_, info) = find(context, &input.bucket, &input.key, &input.upload_id).await?;
             if digest::timestamp(info.started) != *expected_time {
                 return Err(condition::failed());
@@ -119,7 +140,9 @@ impl Operations {
             is_truncated: Some(page.more && range.limit > 0),
             key: Some(key::echo(&input.key)),
             max_parts: Some(range.limit.into()),
-            next_part_number_marker: Some(page.parts.last().map_or(range.after, |part| part.number).into()),
+            next_part_number_marker: Some(
+                page.parts.last().map_or(range.after, |part| part.number).into(),
+            ),
             owner: Some(acl::owner(&page.upload.user)),
             part_number_marker: Some(range.after.into()),
             parts: Some(page.parts.iter().map(describe).collect()),
@@ -131,8 +154,15 @@ impl Operations {
 }
 
 /// Looks up an open upload.
-pub(super) async fn find(context: &Context, bucket: &str, key: &str, id: &str) -> S3Result<(Multipart, MultipartInfo)> {
-    list(context, bucket, key, id, PartRange::default()).await.map(|(upload, page)| (upload, page.upload))
+pub(super) async fn find(
+    context: &Context,
+    bucket: &str,
+    key: &str,
+    id: &str,
+) -> S3Result<(Multipart, MultipartInfo)> {
+    list(context, bucket, key, id, PartRange::default())
+        .await
+        .map(|(upload, page)| (upload, page.upload))
 }
 
 /// Looks up an open upload, and lists a range of its parts.
@@ -145,7 +175,12 @@ async fn list(
 ) -> S3Result<(Multipart, PartPage)> {
     let list = |bucket| async move {
         let upload = key::parse_upload(bucket, key, id)?;
-        let page = context.client().objects().list_parts(&upload, parts).await.map_err(error::of_client)?;
+        let page = context
+            .client()
+            .objects()
+            .list_parts(&upload, parts)
+            .await
+            .map_err(error::of_client)?;
         Ok((upload, page))
     };
     context.in_bucket(bucket, list).await
@@ -160,7 +195,8 @@ pub(super) fn initiator(upload: &MultipartInfo) -> dto::Initiator {
 /// Checks the number of a part.
 pub(super) fn part_number(value: i32) -> S3Result<u16> {
     let number = u16::try_from(value).ok().filter(|number| (1..=PARTS_MAX).contains(number));
-    number.ok_or_else(|| s3_error!(InvalidArgument, "the number of a part is from 1 to {PARTS_MAX}"))
+    number
+        .ok_or_else(|| s3_error!(InvalidArgument, "the number of a part is from 1 to {PARTS_MAX}"))
 }
 
 /// Converts the marker and the limit of a part listing into a range, and caps both.

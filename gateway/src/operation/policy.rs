@@ -7,7 +7,9 @@ mod document;
 
 use super::Operations;
 use crate::context::Context;
-use dfs_core::wire::metadata::{ANONYMOUS, BucketChange, BucketPolicy, EVERYONE, Principal, Versioning};
+use dfs_core::wire::metadata::{
+    ANONYMOUS, BucketChange, BucketPolicy, EVERYONE, Principal, Versioning,
+};
 use s3s::{S3Request, S3Response, S3Result, dto, s3_error};
 
 impl Operations {
@@ -19,16 +21,21 @@ impl Operations {
         let bucket = context.bucket_details(&request.input.bucket).await?.info;
 
         let text = request.input.policy.clone();
-        let grants = document::parse(&text, bucket.name.as_str(), bucket.versioning != Versioning::Off)?;
-        context.change_setting_of(&bucket, BucketChange::Policy(Some(BucketPolicy { text, grants }))).await
+        let grants =
+            document::parse(&text, bucket.name.as_str(), bucket.versioning != Versioning::Off)?;
+        context
+            .change_setting_of(&bucket, BucketChange::Policy(Some(BucketPolicy { text, grants })))
+            .await
     }
 
     pub(super) async fn get_bucket_policy(
         &self,
         request: S3Request<dto::GetBucketPolicyInput>,
     ) -> S3Result<S3Response<dto::GetBucketPolicyOutput>> {
-        let policy = Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.policy;
-        let policy = policy.ok_or_else(|| s3_error!(NoSuchBucketPolicy, "the bucket has no policy"))?;
+        let policy =
+            Context::of(&request)?.bucket_details(&request.input.bucket).await?.settings.policy;
+        let policy =
+            policy.ok_or_else(|| s3_error!(NoSuchBucketPolicy, "the bucket has no policy"))?;
         Ok(S3Response::new(dto::GetBucketPolicyOutput { policy: Some(policy) }))
     }
 
@@ -36,12 +43,15 @@ impl Operations {
         &self,
         request: S3Request<dto::DeleteBucketPolicyInput>,
     ) -> S3Result<S3Response<dto::DeleteBucketPolicyOutput>> {
-        Context::of(&request)?.change_setting(&request.input.bucket, BucketChange::Policy(None)).await
+        Context::of(&request)?
+            .change_setting(&request.input.bucket, BucketChange::Policy(None))
+            .await
     }
 
     /// Reports whether a bucket is public.
     ///
-    /// It is public if its ACL or its policy gives a right to `anonymous` or `everyone`, or if `anonymous` inherits one.
+    /// It is public if its ACL or its policy gives a right to `anonymous` or `everyone`, or if
+    /// `anonymous` inherits one.
     pub(super) async fn get_bucket_policy_status(
         &self,
         request: S3Request<dto::GetBucketPolicyStatusInput>,
@@ -50,11 +60,17 @@ impl Operations {
         let bucket = &request.input.bucket;
         let details = context.bucket_details(bucket).await?;
 
-        let grants = details.settings.policy.map(|text| document::parse(&text, bucket, false)).transpose()?;
-        let mut principals = details.acl.keys().chain(grants.iter().flatten().map(|grant| &grant.principal));
+        let grants = details
+            .settings
+            .policy
+            .map(|text| document::parse(&text, bucket, false))
+            .transpose()?;
+        let mut principals =
+            details.acl.keys().chain(grants.iter().flatten().map(|grant| &grant.principal));
         let has_public_grant = principals
             .any(|principal| matches!(principal, Principal::Group(name) if name == ANONYMOUS || name == EVERYONE));
-        let is_public = has_public_grant || !context.anonymous_rights(&details.info).await?.is_empty();
+        let is_public =
+            has_public_grant || !context.anonymous_rights(&details.info).await?.is_empty();
 
         let policy_status = Some(dto::PolicyStatus { is_public: Some(is_public) });
         Ok(S3Response::new(dto::GetBucketPolicyStatusOutput { policy_status }))

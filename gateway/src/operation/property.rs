@@ -1,13 +1,16 @@
 //! The headers and the user metadata of an object, which are extended attributes of its file.
 //!
-//! A mount can put any bytes into these attributes. A response omits the attributes that are not valid in a header.
+//! A mount can put any bytes into these attributes. A response omits the attributes that are not
+//! valid in a header.
 
 use super::acl::AclHeaders;
 use super::{acl, lock, tagging};
 use crate::context::Context;
 use crate::guard::lenient::VerbatimHeaders;
 use dfs_core::limit::EXTENDED_ATTRIBUTES_BYTES_MAX;
-use dfs_core::wire::metadata::{ExtendedAttributes, HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, ObjectProperties};
+use dfs_core::wire::metadata::{
+    ExtendedAttributes, HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, ObjectProperties,
+};
 use http::{HeaderName, HeaderValue};
 use s3s::dto::{self, Metadata, Timestamp, TimestampFormat};
 use s3s::{S3Request, S3Result, s3_error};
@@ -31,7 +34,8 @@ pub(super) struct StatedProperties<'a> {
 
 /// Extracts the [`StatedProperties`] from an operation's input.
 ///
-/// This is a macro because the inputs of PutObject, CopyObject and CreateMultipartUpload have the same fields, but share no trait.
+/// This is a macro because the inputs of PutObject, CopyObject and CreateMultipartUpload have the
+/// same fields, but share no trait.
 macro_rules! stated_properties {
     ($input:expr) => {
         super::property::StatedProperties {
@@ -67,7 +71,11 @@ impl StatedProperties<'_> {
     /// Validates the properties of a new object, and converts them to the stored form.
     ///
     /// Only an ACL needs a request to the leader.
-    pub(super) async fn check<I: Sync>(self, request: &S3Request<I>, bucket: &str) -> S3Result<ObjectProperties> {
+    pub(super) async fn check<I: Sync>(
+        self,
+        request: &S3Request<I>,
+        bucket: &str,
+    ) -> S3Result<ObjectProperties> {
         let now = Context::of(request)?.world().wall_clock.now();
         let lock = lock::of_headers(self.lock_mode, self.retain_until, self.legal_hold, now)?;
 
@@ -86,8 +94,10 @@ impl StatedProperties<'_> {
     fn add_headers(&self, extended: &mut ExtendedAttributes) -> S3Result<()> {
         for (name, value) in self.headers {
             let value = value.unwrap_or_default();
-            HeaderValue::from_str(value).map_err(|_| s3_error!(InvalidArgument, "{name} is invalid"))?;
-            let value = if name == "content-encoding" { without_chunking(value) } else { value.to_owned() };
+            HeaderValue::from_str(value)
+                .map_err(|_| s3_error!(InvalidArgument, "{name} is invalid"))?;
+            let value =
+                if name == "content-encoding" { without_chunking(value) } else { value.to_owned() };
             if !value.is_empty() {
                 extended.0.insert(format!("{HEADER_ATTRIBUTE}{name}"), value.into());
             }
@@ -106,13 +116,17 @@ impl StatedProperties<'_> {
     fn add_metadata(&self, extended: &mut ExtendedAttributes) -> S3Result<()> {
         let mut bytes = 0;
         for (name, value) in self.metadata.into_iter().flatten() {
-            let name = header_name(name).ok_or_else(|| s3_error!(InvalidArgument, "a name of metadata is invalid"))?;
+            let name = header_name(name)
+                .ok_or_else(|| s3_error!(InvalidArgument, "a name of metadata is invalid"))?;
             bytes += name.len() + value.len();
             extended.0.insert(format!("{METADATA_ATTRIBUTE}{name}"), value.clone().into());
         }
 
         if bytes > METADATA_BYTES_MAX {
-            return Err(s3_error!(MetadataTooLarge, "user metadata can have {METADATA_BYTES_MAX} bytes"));
+            return Err(s3_error!(
+                MetadataTooLarge,
+                "user metadata can have {METADATA_BYTES_MAX} bytes"
+            ));
         }
         Ok(())
     }
@@ -131,7 +145,10 @@ fn add_verbatim_headers(headers: &VerbatimHeaders, extended: &mut ExtendedAttrib
 pub(super) fn check_size(extended: &ExtendedAttributes) -> S3Result<()> {
     if extended.bytes() > EXTENDED_ATTRIBUTES_BYTES_MAX {
         let limit = EXTENDED_ATTRIBUTES_BYTES_MAX;
-        return Err(s3_error!(MetadataTooLarge, "headers, metadata and tags together can have {limit} bytes"));
+        return Err(s3_error!(
+            MetadataTooLarge,
+            "headers, metadata and tags together can have {limit} bytes"
+        ));
     }
     Ok(())
 }
@@ -141,7 +158,10 @@ pub(super) fn with_prefix<'a>(
     extended: &'a ExtendedAttributes,
     prefix: &'a str,
 ) -> impl Iterator<Item = (&'a str, &'a [u8])> {
-    extended.0.iter().filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value.as_slice())))
+    extended
+        .0
+        .iter()
+        .filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value.as_slice())))
 }
 
 /// Returns a stored header.
@@ -160,8 +180,9 @@ pub(super) fn verbatim_header(extended: &ExtendedAttributes, name: &str) -> Opti
 /// s3s encodes non-ASCII values (RFC 2047).
 pub(super) fn metadata(extended: &ExtendedAttributes) -> (Metadata, usize) {
     let entries = with_prefix(extended, METADATA_ATTRIBUTE);
-    let metadata: Metadata =
-        entries.filter_map(|(name, value)| header_name(name).zip(String::from_utf8(value.to_vec()).ok())).collect();
+    let metadata: Metadata = entries
+        .filter_map(|(name, value)| header_name(name).zip(String::from_utf8(value.to_vec()).ok()))
+        .collect();
 
     let omitted_count = with_prefix(extended, METADATA_ATTRIBUTE).count() - metadata.len();
     (metadata, omitted_count)
@@ -174,7 +195,9 @@ fn header_name(name: &str) -> Option<String> {
 
 /// Removes `aws-chunked`, which describes the request and not the object.
 fn without_chunking(encodings: &str) -> String {
-    let other_encodings = encodings.split(',').filter(|encoding| !encoding.trim().eq_ignore_ascii_case("aws-chunked"));
+    let other_encodings = encodings
+        .split(',')
+        .filter(|encoding| !encoding.trim().eq_ignore_ascii_case("aws-chunked"));
     other_encodings.collect::<Vec<_>>().join(",").trim().to_owned()
 }
 
@@ -193,9 +216,12 @@ mod tests {
             ("user.s3.meta.", b"x"),
             ("user.s3.meta.binary", b"\xff"),
         ];
-        let extended = ExtendedAttributes(attributes.map(|(name, value)| (name.to_owned(), value.to_vec())).into());
+        let extended = ExtendedAttributes(
+            attributes.map(|(name, value)| (name.to_owned(), value.to_vec())).into(),
+        );
 
-        let headers = ["content-type", "content-language", "cache-control"].map(|name| header(&extended, name));
+        let headers = ["content-type", "content-language", "cache-control"]
+            .map(|name| header(&extended, name));
         assert_eq!(headers, [None, None, Some("no-cache".to_owned())]);
         assert_eq!(metadata(&extended), ([("color".to_owned(), "red".to_owned())].into(), 3));
     }

@@ -8,7 +8,8 @@ use crate::context::Context;
 use crate::error;
 use dfs_client::{ClientError, Source};
 use dfs_core::wire::metadata::{
-    CommitTarget, Digests, NewObject, ObjectKey, ObjectLock, PutDirectory, StoredObject, UploadTarget,
+    CommitTarget, Digests, NewObject, ObjectKey, ObjectLock, PutDirectory, StoredObject,
+    UploadTarget,
 };
 use http::header::ETAG;
 use http::{HeaderMap, HeaderValue, Method};
@@ -35,7 +36,9 @@ impl Operations {
                 return put_directory(context, object, source.size().unwrap_or(u64::MAX)).await;
             }
 
-            let target = |digests| CommitTarget::Object(Box::new(NewObject { digests: Some(digests), ..object }));
+            let target = |digests| {
+                CommitTarget::Object(Box::new(NewObject { digests: Some(digests), ..object }))
+            };
             upload(context, &key, source, target).await
         };
         let new_object = body.store(&input.bucket, store).await?;
@@ -51,7 +54,11 @@ impl Operations {
         let checksum = digest::checksum(&new_object.digests);
         let output = dto::PutObjectOutput {
             checksum_type: checksum.checksum_type.clone(),
-            e_tag: Some(if is_form { dto::ETag::Strong(quoted_etag) } else { digest::etag(&new_object.digests) }),
+            e_tag: Some(if is_form {
+                dto::ETag::Strong(quoted_etag)
+            } else {
+                digest::etag(&new_object.digests)
+            }),
             version_id: key::new_version(new_object.version),
             ..dto::PutObjectOutput::default()
         };
@@ -61,7 +68,8 @@ impl Operations {
 
 /// Uploads a body, and commits it as an object or a part.
 ///
-/// `target` builds the commit target from the body's digests, which are known only after the upload.
+/// `target` builds the commit target from the body's digests, which are known only after the
+/// upload.
 pub(super) async fn upload(
     context: &Context,
     key: &ObjectKey,
@@ -70,7 +78,8 @@ pub(super) async fn upload(
 ) -> S3Result<StoredObject> {
     let stage = source.stage_request(UploadTarget::Replace(key.path()));
     let finish = |source: BodySource| {
-        let incomplete_body = || ClientError::Source(std::io::Error::other(crate::body::incomplete()));
+        let incomplete_body =
+            || ClientError::Source(std::io::Error::other(crate::body::incomplete()));
         std::future::ready(source.digests().get().map(target).ok_or_else(incomplete_body))
     };
 
@@ -78,11 +87,22 @@ pub(super) async fn upload(
 }
 
 /// Creates a directory for a key that ends with a slash. Fails unless `size` is zero.
-pub(super) async fn put_directory(context: &Context, object: NewObject, size: u64) -> S3Result<StoredObject> {
+pub(super) async fn put_directory(
+    context: &Context,
+    object: NewObject,
+    size: u64,
+) -> S3Result<StoredObject> {
     if size > 0 || object.properties.lock != ObjectLock::default() {
-        return Err(s3_error!(InvalidArgument, "a key that ends with a slash is a directory, without bytes or a lock"));
+        return Err(s3_error!(
+            InvalidArgument,
+            "a key that ends with a slash is a directory, without bytes or a lock"
+        ));
     }
 
-    let request = PutDirectory { key: object.key, condition: object.condition, extended: object.properties.extended };
+    let request = PutDirectory {
+        key: object.key,
+        condition: object.condition,
+        extended: object.properties.extended,
+    };
     context.client().objects().put_directory(&request).await.map_err(error::of_client)
 }

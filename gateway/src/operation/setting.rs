@@ -4,14 +4,20 @@
 
 use crate::context::Context;
 use crate::error;
-use dfs_core::wire::metadata::{BucketChange, BucketDetails, BucketInfo, BucketRefusal, Rights, Signer};
+use dfs_core::wire::metadata::{
+    BucketChange, BucketDetails, BucketInfo, BucketRefusal, Rights, Signer,
+};
 use s3s::{S3Response, S3Result};
 
 impl Context {
     /// Looks up a bucket. Fails if the signer has no right on it.
     pub(super) async fn usable_bucket(&self, name: &str) -> S3Result<BucketInfo> {
         let bucket = self.find_bucket(name).await?;
-        if bucket.rights.is_empty() { Err(error::of_bucket(BucketRefusal::Denied)) } else { Ok(bucket.info) }
+        if bucket.rights.is_empty() {
+            Err(error::of_bucket(BucketRefusal::Denied))
+        } else {
+            Ok(bucket.info)
+        }
     }
 
     /// Returns the rights of anonymous requests on a bucket, including inherited ones.
@@ -27,7 +33,11 @@ impl Context {
     }
 
     /// Changes a setting of the named bucket, and returns an empty response. Needs `manage`.
-    pub(super) async fn change_setting<O: Default>(&self, name: &str, change: BucketChange) -> S3Result<S3Response<O>> {
+    pub(super) async fn change_setting<O: Default>(
+        &self,
+        name: &str,
+        change: BucketChange,
+    ) -> S3Result<S3Response<O>> {
         self.change_setting_of(&self.find_bucket(name).await?.info, change).await
     }
 

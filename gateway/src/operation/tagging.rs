@@ -26,9 +26,15 @@ impl Operations {
         let lookup = Lookup::new(&input.bucket, &input.key, input.version_id.as_deref());
         let version = OpenedVersion::open(&context, lookup).await?;
 
-        let tag = |(key, value): (&str, &str)| dto::Tag { key: Some(key.to_owned()), value: Some(value.to_owned()) };
+        let tag = |(key, value): (&str, &str)| dto::Tag {
+            key: Some(key.to_owned()),
+            value: Some(value.to_owned()),
+        };
         let tag_set = stored(&version.object.extended).map(tag).collect();
-        Ok(S3Response::new(dto::GetObjectTaggingOutput { tag_set, version_id: version.version_id() }))
+        Ok(S3Response::new(dto::GetObjectTaggingOutput {
+            tag_set,
+            version_id: version.version_id(),
+        }))
     }
 
     pub(super) async fn put_object_tagging(
@@ -38,9 +44,13 @@ impl Operations {
         let context = Context::of(&request)?;
         let input = request.input;
         let tag_set = input.tagging.tag_set.into_iter();
-        let tags = check(tag_set.map(|tag| Ok((tag.key.unwrap_or_default(), tag.value.unwrap_or_default()))))?;
+        let tags = check(
+            tag_set.map(|tag| Ok((tag.key.unwrap_or_default(), tag.value.unwrap_or_default()))),
+        )?;
 
-        let version_id = replace(&context, &input.bucket, &input.key, input.version_id.as_deref(), &tags).await?;
+        let version_id =
+            replace(&context, &input.bucket, &input.key, input.version_id.as_deref(), &tags)
+                .await?;
         Ok(S3Response::new(dto::PutObjectTaggingOutput { version_id }))
     }
 
@@ -51,7 +61,8 @@ impl Operations {
         let context = Context::of(&request)?;
         let input = &request.input;
         let version = input.version_id.as_deref();
-        let version_id = replace(&context, &input.bucket, &input.key, version, &Tags::new()).await?;
+        let version_id =
+            replace(&context, &input.bucket, &input.key, version, &Tags::new()).await?;
         Ok(S3Response::new(dto::DeleteObjectTaggingOutput { version_id }))
     }
 }
@@ -66,7 +77,11 @@ async fn replace(
 ) -> S3Result<Option<String>> {
     let version = key::parse_version(version)?;
     let change = |bucket| async move {
-        let change = ChangeObject { key: key::parse(bucket, key)?, version, change: ObjectChange::Tags(tags.clone()) };
+        let change = ChangeObject {
+            key: key::parse(bucket, key)?,
+            version,
+            change: ObjectChange::Tags(tags.clone()),
+        };
         context.client().objects().change(&change).await.map_err(error::of_client)
     };
 
@@ -84,7 +99,8 @@ pub(super) fn of_header(header: &str) -> S3Result<ExtendedAttributes> {
     let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     let tags = check(pairs.map(|(key, value)| Ok((decode(key)?, decode(value)?))))?;
 
-    let attributes = tags.into_iter().map(|(key, value)| (format!("{TAG_ATTRIBUTE}{key}"), value.into_bytes()));
+    let attributes =
+        tags.into_iter().map(|(key, value)| (format!("{TAG_ATTRIBUTE}{key}"), value.into_bytes()));
     Ok(ExtendedAttributes(attributes.collect()))
 }
 
@@ -101,13 +117,22 @@ fn check(pairs: impl Iterator<Item = S3Result<(String, String)>>) -> S3Result<Ta
     for tag in pairs {
         let (key, value) = tag?;
         if !(1..=KEY_CHARACTERS_MAX).contains(&key.chars().count()) || !is_printable(&key) {
-            return Err(s3_error!(InvalidTag, "the key of a tag has 1 to {KEY_CHARACTERS_MAX} printable characters"));
+            return Err(s3_error!(
+                InvalidTag,
+                "the key of a tag has 1 to {KEY_CHARACTERS_MAX} printable characters"
+            ));
         }
         if value.chars().count() > VALUE_CHARACTERS_MAX || !is_printable(&value) {
-            return Err(s3_error!(InvalidTag, "a tag's value has up to {VALUE_CHARACTERS_MAX} printable characters"));
+            return Err(s3_error!(
+                InvalidTag,
+                "a tag's value has up to {VALUE_CHARACTERS_MAX} printable characters"
+            ));
         }
         if tags.insert(key, value).is_some() || tags.len() > TAGS_MAX {
-            return Err(s3_error!(InvalidTag, "an object has up to {TAGS_MAX} tags, and their keys differ"));
+            return Err(s3_error!(
+                InvalidTag,
+                "an object has up to {TAGS_MAX} tags, and their keys differ"
+            ));
         }
     }
 
@@ -125,7 +150,9 @@ mod tests {
     #[test]
     fn attributes_that_xml_cannot_have_are_no_tags() {
         let mut extended = of_header("a+b=c%26d&bare").unwrap();
-        for (key, value) in [("binary", &b"\xff"[..]), ("bell", b"\x07"), ("\x01", b"x"), ("", b"x")] {
+        for (key, value) in
+            [("binary", &b"\xff"[..]), ("bell", b"\x07"), ("\x01", b"x"), ("", b"x")]
+        {
             extended.0.insert(format!("{TAG_ATTRIBUTE}{key}"), value.to_vec());
         }
 

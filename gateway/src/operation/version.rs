@@ -4,7 +4,9 @@ use super::{digest, key};
 use crate::context::Context;
 use crate::error;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{BucketRefusal, Digests, OpenObject, OpenedObject, PartRange, Versioning};
+use dfs_core::wire::metadata::{
+    BucketRefusal, Digests, OpenObject, OpenedObject, PartRange, Versioning,
+};
 use http::header::{ALLOW, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, LAST_MODIFIED};
 use s3s::dto::TimestampFormat;
 use s3s::header::{X_AMZ_DELETE_MARKER, X_AMZ_VERSION_ID};
@@ -45,10 +47,13 @@ impl OpenedVersion {
             let open = OpenObject { key: key::parse(bucket, lookup.key)?, version, parts, locates };
             context.client().objects().open(&open).await.map_err(error::of_client)
         };
-        let object = context.in_bucket(lookup.bucket, open).await.map_err(|error| match error.code() {
-            S3ErrorCode::NoSuchKey => with_headers(error, [(X_AMZ_DELETE_MARKER, "false".to_owned())]),
-            _ => error,
-        })?;
+        let object =
+            context.in_bucket(lookup.bucket, open).await.map_err(|error| match error.code() {
+                S3ErrorCode::NoSuchKey => {
+                    with_headers(error, [(X_AMZ_DELETE_MARKER, "false".to_owned())])
+                }
+                _ => error,
+            })?;
 
         // Only delete markers have no digests.
         match object.summary.digests.clone() {
@@ -59,7 +64,8 @@ impl OpenedVersion {
 
     /// Returns the id of the version, unless the bucket has never had versioning.
     pub(super) fn version_id(&self) -> Option<String> {
-        (self.object.bucket.versioning != Versioning::Off).then(|| self.object.summary.version.to_string())
+        (self.object.bucket.versioning != Versioning::Off)
+            .then(|| self.object.summary.version.to_string())
     }
 }
 
@@ -73,12 +79,17 @@ pub(super) fn last_modified(object: &OpenedObject) -> String {
 }
 
 /// Attaches response headers to an error. Invalid values are skipped.
-pub(super) fn with_headers(mut error: S3Error, headers: impl IntoIterator<Item = (HeaderName, String)>) -> S3Error {
-    let valid_headers =
-        headers.into_iter().filter_map(|(name, value)| Some((name, HeaderValue::try_from(value).ok()?)));
+pub(super) fn with_headers(
+    mut error: S3Error,
+    headers: impl IntoIterator<Item = (HeaderName, String)>,
+) -> S3Error {
+    let valid_headers = headers
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, HeaderValue::try_from(value).ok()?)));
     let mut headers: HeaderMap = valid_headers.collect();
 
-    // Set the content type, because these headers replace the defaults of s3s. Omit it in a 304, where a cache would store it as the object's type.
+    // Set the content type, because these headers replace the defaults of s3s. Omit it in a 304,
+    // where a cache would store it as the object's type.
     if *error.code() != S3ErrorCode::NotModified {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
     }
@@ -89,10 +100,16 @@ pub(super) fn with_headers(mut error: S3Error, headers: impl IntoIterator<Item =
 
 /// Returns the error for reading a delete marker: 405 if requested by id, and otherwise 404.
 fn delete_marker_error(marker: &OpenedObject, has_version_id: bool) -> S3Error {
-    let headers = [(X_AMZ_DELETE_MARKER, "true".to_owned()), (X_AMZ_VERSION_ID, marker.summary.version.to_string())];
+    let headers = [
+        (X_AMZ_DELETE_MARKER, "true".to_owned()),
+        (X_AMZ_VERSION_ID, marker.summary.version.to_string()),
+    ];
     if has_version_id {
         let extra_headers = [(LAST_MODIFIED, last_modified(marker)), (ALLOW, "DELETE".to_owned())];
-        return with_headers(error::of_bucket(BucketRefusal::IsMarker), headers.into_iter().chain(extra_headers));
+        return with_headers(
+            error::of_bucket(BucketRefusal::IsMarker),
+            headers.into_iter().chain(extra_headers),
+        );
     }
 
     with_headers(error::of_refusal(Refusal::NotFound), headers)

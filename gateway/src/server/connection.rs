@@ -72,7 +72,8 @@ impl Activity {
     fn is_dispensable(&self) -> bool {
         let is_sending_signed_response =
             self.is_blocked.load(Ordering::Relaxed) && self.is_signed.load(Ordering::Relaxed);
-        self.lasting_phase().is_some_and(|phase| phase != Phase::Admitted) && !is_sending_signed_response
+        self.lasting_phase().is_some_and(|phase| phase != Phase::Admitted)
+            && !is_sending_signed_response
     }
 }
 
@@ -122,15 +123,24 @@ pub(super) async fn serve(
     let _ = stream.set_nodelay(true);
     let stream = Arc::new(Mutex::new(stream));
     let socket = Arc::downgrade(&stream);
-    let activity = Arc::new(Activity { peer, socket, phase, is_signed: false.into(), is_blocked: false.into() });
+    let activity = Arc::new(Activity {
+        peer,
+        socket,
+        phase,
+        is_signed: false.into(),
+        is_blocked: false.into(),
+    });
     let socket = WatchedSocket::new(stream, Arc::clone(&activity));
 
     let serving = async {
         match tls {
             None => serve_requests(&server, socket, &activity, stopping.clone()).await,
             Some(tls) => {
-                if let Ok(Ok(tls_stream)) = timeout(HANDSHAKE_TIME, Box::pin(tls.accept(socket))).await {
-                    Box::pin(serve_requests(&server, tls_stream, &activity, stopping.clone())).await;
+                if let Ok(Ok(tls_stream)) =
+                    timeout(HANDSHAKE_TIME, Box::pin(tls.accept(socket))).await
+                {
+                    Box::pin(serve_requests(&server, tls_stream, &activity, stopping.clone()))
+                        .await;
                 }
             }
         }
@@ -169,7 +179,8 @@ async fn serve_requests(
     stopping: watch::Receiver<bool>,
 ) {
     let service = service_fn(|request| {
-        let response = exchange::serve(Arc::clone(server), request, RunningRequest::begin(activity));
+        let response =
+            exchange::serve(Arc::clone(server), request, RunningRequest::begin(activity));
         response.map(Ok::<_, Infallible>).boxed()
     });
 
@@ -188,7 +199,9 @@ async fn serve_requests(
         tracing::debug!(peer = %activity.peer, %error, "a connection has failed");
     }
 
-    // Discard remaining input before closing, so that a reset cannot destroy the last response. Skip this after errors other than parse errors: there is no response to protect, and a failed response must not appear to end cleanly.
+    // Discard remaining input before closing, so that a reset cannot destroy the last response.
+    // Skip this after errors other than parse errors: there is no response to protect, and a failed
+    // response must not appear to end cleanly.
     if result.err().is_none_or(|error| error.is_parse()) {
         let drain = async {
             let _ = stream.shutdown().await;

@@ -18,7 +18,8 @@ use tokio::time::{Sleep, sleep};
 ///
 /// This asks the kernel directly, because the runtime's view is stale after the process was paused.
 pub(super) fn is_closed_by_peer(stream: &TcpStream) -> bool {
-    let mut descriptors = [PollFd::new(stream.as_fd(), PollFlags::from_bits_retain(nix::libc::POLLRDHUP))];
+    let mut descriptors =
+        [PollFd::new(stream.as_fd(), PollFlags::from_bits_retain(nix::libc::POLLRDHUP))];
     loop {
         match poll(&mut descriptors, PollTimeout::ZERO) {
             Err(nix::Error::EINTR) => {}
@@ -45,7 +46,11 @@ impl WatchedSocket {
     }
 
     /// Passes on the result of a write, but fails it once it was blocked for [`STALL`].
-    fn watch(&mut self, cx: &mut Context<'_>, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn watch(
+        &mut self,
+        cx: &mut Context<'_>,
+        result: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
         self.activity.is_blocked.store(result.is_pending(), Ordering::Relaxed);
         if result.is_ready() {
             self.deadline = None;
@@ -58,13 +63,21 @@ impl WatchedSocket {
 }
 
 impl AsyncRead for WatchedSocket {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         Pin::new(&mut *self.stream.lock()).poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for WatchedSocket {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut *self.stream.lock()).poll_write(cx, bytes);
         self.watch(cx, result)
     }

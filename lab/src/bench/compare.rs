@@ -26,7 +26,8 @@ impl Runs {
     /// Reads a file with the concatenated output of one or more runs of `bench --json`.
     pub fn read(path: &Path) -> Result<Runs, Failure> {
         let usage_error = |cause: &dyn std::fmt::Display| {
-            let failure = Failure::new(FailureKind::Usage, format_args!("{}: {cause}", path.display()));
+            let failure =
+                Failure::new(FailureKind::Usage, format_args!("{}: {cause}", path.display()));
             failure.hint("name two files that `dfs-cli bench --json` has written")
         };
 
@@ -41,7 +42,9 @@ impl Runs {
             .collect::<Result<_, _>>()
             .map_err(|e| e.to_string())?;
 
-        let is_result = |run: &Value| run.pointer("/work/0/operations_per_second").is_some_and(Value::is_number);
+        let is_result = |run: &Value| {
+            run.pointer("/work/0/operations_per_second").is_some_and(Value::is_number)
+        };
         if runs.is_empty() || !runs.iter().all(is_result) {
             return Err("no results of a benchmark".to_owned());
         }
@@ -68,7 +71,10 @@ impl Runs {
     ///
     /// Returns `None` if a run lacks the field.
     fn median(&self, name: &str, pointer: &str) -> Option<f64> {
-        let values = self.works().filter(|work| work["work"] == name).map(|work| number(work.pointer(pointer)?));
+        let values = self
+            .works()
+            .filter(|work| work["work"] == name)
+            .map(|work| number(work.pointer(pointer)?));
         let values: Vec<f64> = values.collect::<Option<_>>()?;
         if values.is_empty() { None } else { Some(median(&values)) }
     }
@@ -135,9 +141,13 @@ impl Comparison {
             }),
         };
 
-        let rows: Vec<Row> = first.names().into_iter().filter(|name| second_names.contains(name)).map(row).collect();
+        let rows: Vec<Row> =
+            first.names().into_iter().filter(|name| second_names.contains(name)).map(row).collect();
         if rows.is_empty() {
-            return Err(Failure::new(FailureKind::Usage, "the two results have no operation in common"));
+            return Err(Failure::new(
+                FailureKind::Usage,
+                "the two results have no operation in common",
+            ));
         }
         Ok(Comparison { rows })
     }
@@ -161,7 +171,9 @@ impl Comparison {
         );
 
         let format_rate = |Rate { median, spread }| format!("{median:.1} ±{:.0} %", spread * 100.0);
-        let format_ratio = |ratio: Option<f64>| ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"));
+        let format_ratio = |ratio: Option<f64>| {
+            ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"))
+        };
         for Row { name, first_rate, second_rate, ratios } in &self.rows {
             let first = format_rate(*first_rate);
             let second = format_rate(*second_rate);
@@ -205,8 +217,8 @@ struct ComparedWork {
     work: String,
     /// The medians of the first and of the second file.
     operations_per_second: [f64; 2],
-    /// The medians of the second file divided by those of the first. A ratio is null if one of them has no value, or if
-    /// the first is 0.
+    /// The medians of the second file divided by those of the first. A ratio is null if one of them
+    /// has no value, or if the first is 0.
     ratios: Ratios,
 }
 

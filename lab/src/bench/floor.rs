@@ -1,6 +1,9 @@
 //! `bench --floor`: estimates the minimum CPU time of each operation on this machine.
 //!
-//! The floor of an operation is the cost of its unavoidable parts, each measured in isolation: every replica crosses the network once, is checksummed and is written, and the metadata leader gets one request. Log entries and fsyncs are left out, because any number of operations can share one.
+//! The floor of an operation is the cost of its unavoidable parts, each measured in isolation:
+//! every replica crosses the network once, is checksummed and is written, and the metadata leader
+//! gets one request. Log entries and fsyncs are left out, because any number of operations can
+//! share one.
 
 use super::json::{FloorReport, PartReport, WorkFloorReport};
 use super::report::{GIB, TaskResult, median};
@@ -61,7 +64,8 @@ pub enum Part {
 }
 
 impl Part {
-    const ALL: [Part; 7] = [Part::Hop, Part::Sha256, Part::AesGcm, Part::Crc32c, Part::Write, Part::Flush, Part::Call];
+    const ALL: [Part; 7] =
+        [Part::Hop, Part::Sha256, Part::AesGcm, Part::Crc32c, Part::Write, Part::Flush, Part::Call];
 
     fn name(self) -> &'static str {
         match self {
@@ -118,13 +122,18 @@ impl Parts {
         let replicas = self.replication as f64;
         let part_counts: &[(Part, f64)] = match task {
             // The client and the first storage node both compute the SHA-256.
-            Task::Upload => {
-                &[(Part::Hop, replicas), (Part::Sha256, 2.0), (Part::Crc32c, replicas), (Part::Write, replicas)]
-            }
+            Task::Upload => &[
+                (Part::Hop, replicas),
+                (Part::Sha256, 2.0),
+                (Part::Crc32c, replicas),
+                (Part::Write, replicas),
+            ],
             Task::Download => &[(Part::Hop, 1.0), (Part::Sha256, 1.0), (Part::Crc32c, 1.0)],
             Task::SmallWrite => &[(Part::Call, replicas + 1.0)],
             Task::FirstByte | Task::SmallRead => &[(Part::Call, 2.0)],
-            Task::Create | Task::Stat | Task::List | Task::Delete | Task::Snapshot(_) => &[(Part::Call, 1.0)],
+            Task::Create | Task::Stat | Task::List | Task::Delete | Task::Snapshot(_) => {
+                &[(Part::Call, 1.0)]
+            }
         };
 
         part_counts.iter().map(|(part, count)| self.cost(*part).cpu_seconds * count).sum()
@@ -136,14 +145,18 @@ impl Parts {
         for part in Part::ALL {
             let PartCost { seconds, cpu_seconds } = self.cost(part);
             let (speed, cpu) = if part.is_data() {
-                (format!("{}/s", ByteCount((GIB / seconds.max(1e-9)) as u64)), format!("{cpu_seconds:.2} s/GiB"))
+                (
+                    format!("{}/s", ByteCount((GIB / seconds.max(1e-9)) as u64)),
+                    format!("{cpu_seconds:.2} s/GiB"),
+                )
             } else {
                 (format!("{:.3} ms", seconds * 1000.0), format!("{:.3} ms", cpu_seconds * 1000.0))
             };
             parts.row([&part.name(), &speed, &cpu]);
         }
 
-        let mut floors = Table::new(lay_out, ["FLOOR", "PER", ">CPU AT LEAST", ">CPU MEASURED", ">RATIO"]);
+        let mut floors =
+            Table::new(lay_out, ["FLOOR", "PER", ">CPU AT LEAST", ">CPU MEASURED", ">RATIO"]);
         for result in results {
             let unit = result.unit();
             let floor = self.floor(result.task);
@@ -152,7 +165,8 @@ impl Parts {
                 _ => format!("{:.3} ms", cpu * 1000.0),
             };
             let measured_cpu = result.cpu_seconds();
-            let ratio = measured_cpu.map(|measured_cpu| format!("{:.1}", measured_cpu / floor.max(1e-12)));
+            let ratio =
+                measured_cpu.map(|measured_cpu| format!("{:.1}", measured_cpu / floor.max(1e-12)));
             let or_unknown = |value: Option<String>| value.unwrap_or_else(|| "?".to_owned());
 
             floors.row([
@@ -223,16 +237,27 @@ impl PartsBench {
     pub fn new(world: &World, directory: &Path, duration: Duration) -> Result<PartsBench, Failure> {
         let authority = Authority::create(world).map_err(failed)?;
         let endpoint = |role, name| -> Result<Endpoint, Failure> {
-            let issued = authority.issue(role, name, VALIDITY, world.wall_clock.now()).map_err(failed)?;
-            let identity = Identity::from_pem(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem)
-                .map_err(failed)?;
-            let settings = EndpointSettings { listen: (Ipv4Addr::LOCALHOST, 0).into(), ..EndpointSettings::default() };
+            let issued =
+                authority.issue(role, name, VALIDITY, world.wall_clock.now()).map_err(failed)?;
+            let identity = Identity::from_pem(
+                authority.certificate_pem(),
+                &issued.certificate_pem,
+                &issued.key_pem,
+            )
+            .map_err(failed)?;
+            let settings = EndpointSettings {
+                listen: (Ipv4Addr::LOCALHOST, 0).into(),
+                ..EndpointSettings::default()
+            };
             Endpoint::bind(world, identity, settings).map_err(failed)
         };
 
         let client = endpoint(Role::Client, "bench")?;
         let server = endpoint(Role::Storage, "1")?;
-        world.scope.spawn_transient(TaskName::Listener, server.serve(Arc::new(Receiver(world.scope.clone()))));
+        world.scope.spawn_transient(
+            TaskName::Listener,
+            server.serve(Arc::new(Receiver(world.scope.clone()))),
+        );
         let address = server.local_address().map_err(failed)?;
         let destination = Destination { address, role: Role::Storage, node: Some(NodeId(1)) };
 
@@ -244,7 +269,9 @@ impl PartsBench {
             disk.remove(&name)?;
             Ok(file)
         };
-        let file = open().map_err(|cause: std::io::Error| failed(format_args!("{}: {cause}", directory.display())))?;
+        let file = open().map_err(|cause: std::io::Error| {
+            failed(format_args!("{}: {cause}", directory.display()))
+        })?;
 
         let content = Bytes::from(vec![0x5a; PIECE_BYTES]);
         let scope = world.scope.clone();
@@ -258,21 +285,43 @@ impl PartsBench {
         for part in Part::ALL {
             let cpu_before = cpu_seconds();
             let measurement = match part {
-                Part::Hop => repeat(2, u64::MAX, self.duration, async |_| self.push(self.content.clone()).await).await,
-                Part::Call => repeat(CALLS, u64::MAX, self.duration, async |_| self.push(Bytes::new()).await).await,
+                Part::Hop => {
+                    repeat(2, u64::MAX, self.duration, async |_| {
+                        self.push(self.content.clone()).await
+                    })
+                    .await
+                }
+                Part::Call => {
+                    repeat(CALLS, u64::MAX, self.duration, async |_| self.push(Bytes::new()).await)
+                        .await
+                }
                 Part::Sha256 => self.compute(|bytes| sums.are_blocks_at(0, bytes)).await,
                 Part::Crc32c => self.compute(crc32c).await,
                 Part::AesGcm => self.encrypt().await,
                 Part::Write => {
-                    repeat(1, u64::MAX, self.duration, async |number| self.write(number, PIECE_BYTES).await).await
+                    repeat(1, u64::MAX, self.duration, async |number| {
+                        self.write(number, PIECE_BYTES).await
+                    })
+                    .await
                 }
-                Part::Flush => repeat(1, u64::MAX, self.duration, async |number| self.write(number, 4096).await).await,
+                Part::Flush => {
+                    repeat(1, u64::MAX, self.duration, async |number| {
+                        self.write(number, 4096).await
+                    })
+                    .await
+                }
             }?;
 
             let cpu = cpu_seconds() - cpu_before;
-            let units =
-                if part.is_data() { measurement.bytes as f64 / GIB } else { measurement.latencies.len() as f64 };
-            let cost = PartCost { seconds: measurement.elapsed.as_secs_f64() / units, cpu_seconds: cpu / units };
+            let units = if part.is_data() {
+                measurement.bytes as f64 / GIB
+            } else {
+                measurement.latencies.len() as f64
+            };
+            let cost = PartCost {
+                seconds: measurement.elapsed.as_secs_f64() / units,
+                cpu_seconds: cpu / units,
+            };
             parts.costs.entry(part).or_default().push(cost);
         }
         Ok(())
@@ -289,13 +338,18 @@ impl PartsBench {
         let deadline = Instant::now() + Duration::from_secs(30);
         let push = async {
             let class = if bytes > 0 { ConnectionClass::Bulk } else { ConnectionClass::Control };
-            let mut exchange = self.client.peers().open(&self.destination, class, &Push { bytes }, deadline).await?;
+            let mut exchange = self
+                .client
+                .peers()
+                .open(&self.destination, class, &Push { bytes }, deadline)
+                .await?;
             exchange.send_payload(content).await?;
             exchange.finish().await?;
             exchange.receive_message::<()>().await
         };
 
-        push.await.map_err(|error| failed(format_args!("the measurement of QUIC failed: {error}")))?;
+        push.await
+            .map_err(|error| failed(format_args!("the measurement of QUIC failed: {error}")))?;
         Ok(bytes)
     }
 
@@ -315,7 +369,8 @@ impl PartsBench {
             let mut packets = self.content.to_vec();
             for packet in packets.chunks_mut(PACKET_BYTES) {
                 let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
-                let tag = key.seal_in_place_separate_tag(nonce, Aad::empty(), packet).map_err(failed)?;
+                let tag =
+                    key.seal_in_place_separate_tag(nonce, Aad::empty(), packet).map_err(failed)?;
                 std::hint::black_box(&tag);
             }
             Ok(PIECE_BYTES as u64)

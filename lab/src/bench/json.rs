@@ -12,14 +12,16 @@ pub struct BenchReport {
     pub work: Vec<WorkReport>,
     /// The highest memory use of a single process of each role since it started.
     pub memory_peak_bytes: ByRole<u64>,
-    /// The parts of an operation alone, and the CPU time that an operation needs at least; null without `--floor`.
+    /// The parts of an operation alone, and the CPU time that an operation needs at least; null
+    /// without `--floor`.
     pub floor: Option<FloorReport>,
 }
 
 /// The results for one kind of operation.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct WorkReport {
-    /// `upload`, `download`, `first byte`, `small write`, `small read`, `create`, `stat`, `list` or `delete`. `bench snapshots` has further ones.
+    /// `upload`, `download`, `first byte`, `small write`, `small read`, `create`, `stat`, `list` or
+    /// `delete`. `bench snapshots` has further ones.
     pub work: &'static str,
     /// Number of operations in all rounds.
     pub operations: u64,

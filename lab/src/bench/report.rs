@@ -143,7 +143,9 @@ impl Report {
         let client = or_unknown(peaks.client);
         let metadata = or_unknown(peaks.metadata);
         let storage = or_unknown(peaks.storage);
-        let memory = format!("Peak memory of a process: client {client}, metadata {metadata}, storage {storage}\n");
+        let memory = format!(
+            "Peak memory of a process: client {client}, metadata {metadata}, storage {storage}\n"
+        );
 
         let floor = match &self.parts {
             Some(parts) => format!("\n{}", parts.text(lay_out, &self.results)),
@@ -154,8 +156,10 @@ impl Report {
 
     /// Formats the rate, the throughput and the latencies of each task.
     fn speed_table(&self, lay_out: LayOut) -> String {
-        let mut speed =
-            Table::new(lay_out, ["WORK", ">OPS/S", ">SPREAD", ">THROUGHPUT", ">P50", ">P90", ">P99", ">MAX"]);
+        let mut speed = Table::new(
+            lay_out,
+            ["WORK", ">OPS/S", ">SPREAD", ">THROUGHPUT", ">P50", ">P90", ">P99", ">MAX"],
+        );
 
         for result in &self.results {
             let name = result.task.name();
@@ -199,7 +203,11 @@ impl Report {
             let units = result.unit_count();
             let cpu = result.costs.cpu_ms.map(|cpu_ms| {
                 let ms_per_unit = cpu_ms as f64 / units;
-                if unit == "GiB" { format!("{:.2} s", ms_per_unit / 1000.0) } else { format!("{ms_per_unit:.2} ms") }
+                if unit == "GiB" {
+                    format!("{:.2} s", ms_per_unit / 1000.0)
+                } else {
+                    format!("{ms_per_unit:.2} ms")
+                }
             });
             let count_per_unit = |count: u64| format!("{:.2}", count as f64 / units);
             let bytes_per_unit = |bytes: u64| ByteCount((bytes as f64 / units) as u64).to_string();

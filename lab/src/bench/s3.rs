@@ -1,6 +1,7 @@
 //! Measures the gateway of a local cluster.
 //!
-//! All objects go into a new bucket of the user `dev`. The bucket is deleted at the end, even after an interruption.
+//! All objects go into a new bucket of the user `dev`. The bucket is deleted at the end, even after
+//! an interruption.
 
 pub mod report;
 mod work;
@@ -37,22 +38,34 @@ impl S3Benchmark {
     pub fn check(&self) -> Result<(), Failure> {
         if !(1..=SIZE_MAX).contains(&self.size.0) {
             let message = format!("--size {} is not valid", self.size);
-            return Err(Failure::new(FailureKind::Usage, message).hint("choose a size from 1B to 1GiB"));
+            return Err(
+                Failure::new(FailureKind::Usage, message).hint("choose a size from 1B to 1GiB")
+            );
         }
         Ok(())
     }
 
     /// Measures the first running gateway, and deletes the test objects.
-    pub async fn run(&self, world: &World, launcher: &Launcher) -> Result<report::S3BenchReport, Failure> {
+    pub async fn run(
+        &self,
+        world: &World,
+        launcher: &Launcher,
+    ) -> Result<report::S3BenchReport, Failure> {
         let mut interrupt = Interrupt::listen()?;
         let s3 = launcher.s3()?;
         let client = launcher.client(ClientSettings::default())?;
-        let name: BucketName = format!("bench-{:016x}", world.entropy.number()).parse().expect("a valid name");
+        let name: BucketName =
+            format!("bench-{:016x}", world.entropy.number()).parse().expect("a valid name");
         let bench = S3Bench::new(world, &client, s3, &name, self, launcher.program.notes)?;
 
         let owner = Some(DEV_USER.to_owned());
-        let request =
-            CreateBucket { name: name.clone(), owner, adopts: false, has_locking: false, acl: BucketAcl::new() };
+        let request = CreateBucket {
+            name: name.clone(),
+            owner,
+            adopts: false,
+            has_locking: false,
+            acl: BucketAcl::new(),
+        };
         let bucket = client.buckets().create(&request).await?;
 
         let outcome = tokio::select! {
@@ -71,7 +84,8 @@ impl S3Benchmark {
         };
         if cleanup_outcome.is_err() {
             launcher.program.notes.tell(format_args!(
-                "files below {name}/ are left: see `dfs-cli s3 bucket remove` and `dfs-cli delete -r`"
+                "files below {name}/ are left: see `dfs-cli s3 bucket remove` and `dfs-cli delete \
+                 -r`"
             ));
         }
         client.close().await;

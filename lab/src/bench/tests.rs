@@ -60,7 +60,9 @@ fn sizes_that_make_no_sense_are_refused() {
     };
 
     assert!(plan("64MiB", "64MiB").is_ok());
-    for (size, total, word) in [("0", "1GiB", "--size"), ("2GiB", "4GiB", "--size"), ("64MiB", "1MiB", "--total")] {
+    for (size, total, word) in
+        [("0", "1GiB", "--size"), ("2GiB", "4GiB", "--size"), ("64MiB", "1MiB", "--total")]
+    {
         let failure = plan(size, total).unwrap_err();
         assert_eq!(failure.kind, FailureKind::Usage);
         assert!(failure.message.contains(word) && failure.hint.is_some(), "{failure}");
@@ -70,12 +72,19 @@ fn sizes_that_make_no_sense_are_refused() {
 /// Returns a node's report in which the usage counters are multiples of `cpu_ms`.
 fn node(name: &str, uptime_ms: u64, cpu_ms: u64) -> NodeReport {
     let report = report(name);
-    let process = Some(ProcessUsage { cpu_ms, resident_bytes: 1, resident_peak_bytes: cpu_ms * 10 });
+    let process =
+        Some(ProcessUsage { cpu_ms, resident_bytes: 1, resident_peak_bytes: cpu_ms * 10 });
     let log_index = name.starts_with("metadata").then_some(cpu_ms * 3);
-    let work = NodeWork { received_bytes: 0, sent_bytes: cpu_ms * 100, syncs: cpu_ms * 2, log_index };
+    let work =
+        NodeWork { received_bytes: 0, sent_bytes: cpu_ms * 100, syncs: cpu_ms * 2, log_index };
 
     NodeReport {
-        description: Ok(NodeDescription { uptime_ms, process, work, ..report.description.unwrap() }),
+        description: Ok(NodeDescription {
+            uptime_ms,
+            process,
+            work,
+            ..report.description.unwrap()
+        }),
         ..report
     }
 }
@@ -87,18 +96,30 @@ fn costs_are_summed_by_role_and_unknown_where_a_process_restarted() {
         Usage::of(reports, Some(own), NodeWork { sent_bytes: own_ms, ..NodeWork::default() })
     };
 
-    let before = usage(&[node("metadata-1", 10, 5), node("storage-1", 10, 100), node("storage-2", 10, 200)], 1);
-    let after = usage(&[node("metadata-1", 20, 8), node("storage-1", 20, 150), node("storage-2", 20, 260)], 4);
+    let before = usage(
+        &[node("metadata-1", 10, 5), node("storage-1", 10, 100), node("storage-2", 10, 200)],
+        1,
+    );
+    let after = usage(
+        &[node("metadata-1", 20, 8), node("storage-1", 20, 150), node("storage-2", 20, 260)],
+        4,
+    );
     let costs = after.since(&before);
 
-    let by_role =
-        |client, metadata, storage| ByRole { client: Some(client), metadata: Some(metadata), storage: Some(storage) };
+    let by_role = |client, metadata, storage| ByRole {
+        client: Some(client),
+        metadata: Some(metadata),
+        storage: Some(storage),
+    };
     assert_eq!(costs.cpu_ms, by_role(3, 3, 110));
     assert_eq!(costs.sent_bytes, by_role(3, 300, 11_000));
     assert_eq!((costs.syncs, costs.log_entries), (by_role(0, 6, 220), Some(9)));
     assert_eq!(after.memory_peaks().storage, Some(2600));
 
-    let after_restart = usage(&[node("metadata-1", 20, 8), node("storage-1", 2, 150), node("storage-2", 20, 260)], 4);
+    let after_restart = usage(
+        &[node("metadata-1", 20, 8), node("storage-1", 2, 150), node("storage-2", 20, 260)],
+        4,
+    );
     assert_eq!(after_restart.since(&before).cpu_ms.storage, None);
     assert_eq!(usage(&[no_report("metadata-1")], 4).since(&before).cpu_ms.metadata, None);
 }
@@ -125,8 +146,13 @@ async fn uploads() -> Report {
         context_switches: Some(14),
     };
 
-    let round =
-        async || TaskResult::new(Task::Upload, repeat(1, 2, Duration::from_secs(5), operation).await.unwrap(), costs);
+    let round = async || {
+        TaskResult::new(
+            Task::Upload,
+            repeat(1, 2, Duration::from_secs(5), operation).await.unwrap(),
+            costs,
+        )
+    };
     let mut result = round().await;
     result.add(round().await);
     Report { results: vec![result], parts: Some(Parts::new(3)), ..Report::default() }
@@ -159,7 +185,10 @@ async fn a_report_tells_rates_latencies_and_costs() {
 async fn results_are_compared_by_the_medians_of_all_runs() {
     let run = value(&uploads().await.json()).to_string();
     let run_with_rate = |rate: f64| {
-        run.replace("\"operations_per_second\":2.0,\"rounds\":[2.0,2.0]", &format!("\"operations_per_second\":{rate}"))
+        run.replace(
+            "\"operations_per_second\":2.0,\"rounds\":[2.0,2.0]",
+            &format!("\"operations_per_second\":{rate}"),
+        )
     };
 
     let first = Runs::parse(&run).unwrap();
@@ -169,7 +198,11 @@ async fn results_are_compared_by_the_medians_of_all_runs() {
     let json = value(&comparison.json());
     assert_eq!(json["work"][0]["ratios"]["operations_per_second"], 1.1);
     assert_eq!(json["work"][0]["ratios"]["latency_ms_p50"], 1.0);
-    assert_eq!(json["work"][0]["ratios"]["cpu_ms_per_operation"], serde_json::Value::Null, "unknown for one role");
+    assert_eq!(
+        json["work"][0]["ratios"]["cpu_ms_per_operation"],
+        serde_json::Value::Null,
+        "unknown for one role"
+    );
 
     let text = comparison.text(crate::table::plain);
     assert!(text.contains("2.0 ±0 %  2.2 ±127 %  1.10  1.00  1.00  -"), "{text}");

@@ -1,4 +1,5 @@
-//! The resources that the client and the nodes use: CPU time, sent bytes, fsyncs and Raft log entries.
+//! The resources that the client and the nodes use: CPU time, sent bytes, fsyncs and Raft log
+//! entries.
 
 use dfs_client::{Client, ClusterNodes, NodeReport};
 use dfs_core::id::{NodeId, NodeName, Role};
@@ -22,8 +23,8 @@ struct Counters {
     work: NodeWork,
 }
 
-/// One value each for the client, the metadata nodes and the storage nodes. A value is absent if one of the processes
-/// did not report or was restarted.
+/// One value each for the client, the metadata nodes and the storage nodes. A value is absent if
+/// one of the processes did not report or was restarted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, JsonSchema)]
 pub struct ByRole<T> {
     /// The value for the client.
@@ -37,7 +38,11 @@ pub struct ByRole<T> {
 impl<T> ByRole<T> {
     pub fn map<U>(self, function: impl Fn(T) -> U) -> ByRole<U> {
         let ByRole { client, metadata, storage } = self;
-        ByRole { client: client.map(&function), metadata: metadata.map(&function), storage: storage.map(&function) }
+        ByRole {
+            client: client.map(&function),
+            metadata: metadata.map(&function),
+            storage: storage.map(&function),
+        }
     }
 }
 
@@ -94,8 +99,11 @@ impl Usage {
     pub fn of(reports: &[NodeReport], own: Option<ProcessUsage>, own_work: NodeWork) -> Usage {
         let node = |report: &NodeReport| {
             let node = report.description.as_ref().ok();
-            let counters =
-                node.map(|node| Counters { uptime_ms: node.uptime_ms, process: node.process, work: node.work });
+            let counters = node.map(|node| Counters {
+                uptime_ms: node.uptime_ms,
+                process: node.process,
+                work: node.work,
+            });
             (report.name, counters)
         };
 
@@ -117,7 +125,9 @@ impl Usage {
             };
             self.by_role(process_increase, |total, next| total + next)
         };
-        let log_index = |usage: &Usage| usage.processes.values().flatten().filter_map(|node| node.work.log_index).max();
+        let log_index = |usage: &Usage| {
+            usage.processes.values().flatten().filter_map(|node| node.work.log_index).max()
+        };
 
         Costs {
             cpu_ms: increase_by_role(|counters| Some(counters.process?.cpu_ms)),
@@ -143,9 +153,15 @@ impl Usage {
     ) -> ByRole<u64> {
         let for_role = |role| {
             let mut processes = self.processes.iter().filter(|(name, _)| name.role == role);
-            processes.try_fold(0, |total, (name, counters)| Some(join(total, value(name, counters.as_ref()?)?)))
+            processes.try_fold(0, |total, (name, counters)| {
+                Some(join(total, value(name, counters.as_ref()?)?))
+            })
         };
-        ByRole { client: for_role(Role::Client), metadata: for_role(Role::Metadata), storage: for_role(Role::Storage) }
+        ByRole {
+            client: for_role(Role::Client),
+            metadata: for_role(Role::Metadata),
+            storage: for_role(Role::Storage),
+        }
     }
 }
 
@@ -161,5 +177,10 @@ pub fn increase(before: Option<u64>, after: Option<u64>) -> Option<u64> {
 
 /// Returns the number of context switches on this machine since it booted.
 fn context_switches() -> Option<u64> {
-    std::fs::read_to_string("/proc/stat").ok()?.lines().find_map(|line| line.strip_prefix("ctxt "))?.parse().ok()
+    std::fs::read_to_string("/proc/stat")
+        .ok()?
+        .lines()
+        .find_map(|line| line.strip_prefix("ctxt "))?
+        .parse()
+        .ok()
 }

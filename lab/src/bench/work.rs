@@ -107,7 +107,8 @@ pub struct Plan {
 impl Plan {
     /// Validates the options of the benchmark.
     ///
-    /// `size` is the size of one large file. `total` limits the size of all large files over all `rounds`.
+    /// `size` is the size of one large file. `total` limits the size of all large files over all
+    /// `rounds`.
     pub fn new(
         size: ByteCount,
         total: ByteCount,
@@ -115,9 +116,13 @@ impl Plan {
         duration: Duration,
         parallel: Option<u16>,
     ) -> Result<Plan, Failure> {
-        let usage_error = |message: String, hint: &str| Err(Failure::new(FailureKind::Usage, message).hint(hint));
+        let usage_error =
+            |message: String, hint: &str| Err(Failure::new(FailureKind::Usage, message).hint(hint));
         if !(1..=SIZE_MAX).contains(&size.0) {
-            return usage_error(format!("--size {size} is not valid"), "choose a size from 1B to 1GiB");
+            return usage_error(
+                format!("--size {size} is not valid"),
+                "choose a size from 1B to 1GiB",
+            );
         }
         if total < size {
             return usage_error(
@@ -127,7 +132,12 @@ impl Plan {
         }
 
         let files_max = (total.0 / size.0 / u64::from(rounds)).max(1);
-        Ok(Plan { size: usize::try_from(size.0).unwrap_or(usize::MAX), files_max, duration, parallel })
+        Ok(Plan {
+            size: usize::try_from(size.0).unwrap_or(usize::MAX),
+            files_max,
+            duration,
+            parallel,
+        })
     }
 }
 
@@ -213,7 +223,8 @@ impl Bench {
 
     /// Downloads and discards a file, and returns its size.
     async fn get(&self, name: FileName) -> Result<u64, ClientError> {
-        let request = DownloadRequest { memory: Some(self.memory.clone()), ..DownloadRequest::default() };
+        let request =
+            DownloadRequest { memory: Some(self.memory.clone()), ..DownloadRequest::default() };
         let mut reader = self.client.open(name, &request).await?;
         while reader.next().await?.is_some() {}
         Ok(reader.file().size)
@@ -222,10 +233,13 @@ impl Bench {
     /// Creates `files` empty files, a thousand in each directory.
     pub async fn fill(&self, files: u64) -> Result<(), Failure> {
         let put = async |number| {
-            let name = self.name(&format!("filled-{:06}/file", number / FILLED_PER_DIRECTORY), number)?;
+            let name =
+                self.name(&format!("filled-{:06}/file", number / FILLED_PER_DIRECTORY), number)?;
             Ok(self.put(name, Bytes::new()).await?)
         };
-        repeat(self.plan.parallel.unwrap_or(FILL_PARALLEL), files, Duration::MAX, put).await.map(drop)
+        repeat(self.plan.parallel.unwrap_or(FILL_PARALLEL), files, Duration::MAX, put)
+            .await
+            .map(drop)
     }
 
     /// Creates the files that an operation needs. This time is not measured.
@@ -247,11 +261,16 @@ impl Bench {
 
         match task {
             Task::Upload => {
-                let put = async |number| Ok(self.put(self.name("large", number)?, self.large.clone()).await?);
+                let put = async |number| {
+                    Ok(self.put(self.name("large", number)?, self.large.clone()).await?)
+                };
                 self.repeat(large_parallel, self.plan.files_max, put).await
             }
             Task::Download => {
-                self.repeat(large_parallel, u64::MAX, async |_| Ok(self.get(self.download_name()?).await?)).await
+                self.repeat(large_parallel, u64::MAX, async |_| {
+                    Ok(self.get(self.download_name()?).await?)
+                })
+                .await
             }
             Task::FirstByte => {
                 let request = DownloadRequest { starts_early: true, ..DownloadRequest::default() };
@@ -262,17 +281,22 @@ impl Bench {
                 self.repeat(1, u64::MAX, read_first_bytes).await
             }
             Task::SmallWrite => {
-                let put = async |number| Ok(self.put(self.name("small", number)?, self.small.clone()).await?);
+                let put = async |number| {
+                    Ok(self.put(self.name("small", number)?, self.small.clone()).await?)
+                };
                 let measurement = self.repeat(small_parallel, u64::MAX, put).await?;
                 self.small_files.set(measurement.latencies.len());
                 Ok(measurement)
             }
             Task::SmallRead => {
-                let get = async |number: u64| Ok(self.get(self.name("small", number % small_files)?).await?);
+                let get = async |number: u64| {
+                    Ok(self.get(self.name("small", number % small_files)?).await?)
+                };
                 self.repeat(small_parallel, u64::MAX, get).await
             }
             Task::Create => {
-                let create = async |number| Ok(self.put(self.name("empty", number)?, Bytes::new()).await?);
+                let create =
+                    async |number| Ok(self.put(self.name("empty", number)?, Bytes::new()).await?);
                 let measurement = self.repeat(small_parallel, u64::MAX, create).await?;
                 self.empty_files.set(measurement.latencies.len());
                 Ok(measurement)
@@ -287,7 +311,11 @@ impl Bench {
             Task::List => {
                 // Only the first page of names is requested.
                 let list = async |_| {
-                    self.client.tree().list(format!("{}{}/", self.prefix, self.round.get())).next().await?;
+                    self.client
+                        .tree()
+                        .list(format!("{}{}/", self.prefix, self.round.get()))
+                        .next()
+                        .await?;
                     Ok(0)
                 };
                 self.repeat(small_parallel, u64::MAX, list).await
@@ -339,9 +367,10 @@ pub(super) async fn delete_all(client: &Client, prefix: String) -> Result<(), Fa
     match client.tree().delete_all(prefix, |_, _| {}).await {
         Removal { stopped: Some(error), .. } => Err(error.into()),
         Removal { failed: 0, .. } => Ok(()),
-        Removal { failed, .. } => {
-            Err(Failure::new(FailureKind::Other, format_args!("{failed} files could not be deleted")))
-        }
+        Removal { failed, .. } => Err(Failure::new(
+            FailureKind::Other,
+            format_args!("{failed} files could not be deleted"),
+        )),
     }
 }
 
@@ -351,7 +380,8 @@ fn file_name(name: String) -> Result<FileName, Failure> {
 
 /// Repeats an operation until `duration` has passed or it has run `times` times.
 ///
-/// Up to `parallel` operations run at once. Each gets its sequence number, and returns the number of bytes that it transferred. The first failure ends the measurement.
+/// Up to `parallel` operations run at once. Each gets its sequence number, and returns the number
+/// of bytes that it transferred. The first failure ends the measurement.
 pub(super) async fn repeat(
     parallel: u16,
     times: u64,
@@ -368,7 +398,10 @@ pub(super) async fn repeat(
 
     loop {
         // The first operation starts even if the time is already over.
-        while in_flight.len() < usize::from(parallel) && next < times && (start.elapsed() < duration || next == 0) {
+        while in_flight.len() < usize::from(parallel)
+            && next < times
+            && (start.elapsed() < duration || next == 0)
+        {
             let operation = &operation;
             let number = next;
             in_flight.push(async move {
@@ -381,7 +414,9 @@ pub(super) async fn repeat(
         let Some(result) = in_flight.next().await else { break };
         let (bytes, latency) = result?;
         measurement.bytes += bytes;
-        measurement.latencies.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
+        measurement
+            .latencies
+            .saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
     }
 
     measurement.elapsed = start.elapsed();

@@ -57,7 +57,14 @@ impl<'a> Experiments<'a> {
     pub fn new(launcher: &'a Launcher, workload: &'a Workload) -> Result<Experiments<'a>, Failure> {
         let nodes = launcher.nodes()?.iter().map(|node| node.name).collect();
         let client = launcher.client(ClientSettings::default())?;
-        Ok(Experiments { launcher, workload, client, nodes, active: RefCell::default(), results: RefCell::default() })
+        Ok(Experiments {
+            launcher,
+            workload,
+            client,
+            nodes,
+            active: RefCell::default(),
+            results: RefCell::default(),
+        })
     }
 
     pub fn nodes(&self) -> &BTreeSet<NodeName> {
@@ -90,7 +97,10 @@ impl<'a> Experiments<'a> {
 
         let status = self.client.admin().status().await?;
         if !all_in_service(&status) {
-            return refuse("a node is not alive or not in service".to_owned(), "see `dfs-cli status`");
+            return refuse(
+                "a node is not alive or not in service".to_owned(),
+                "see `dfs-cli status`",
+            );
         }
 
         let is_metadata = node.is_some_and(|node| node.role == Role::Metadata);
@@ -115,7 +125,8 @@ impl<'a> Experiments<'a> {
         }
     }
 
-    /// Retries [`Experiments::check_fault_tolerance`] for a while, so that an earlier fault can heal.
+    /// Retries [`Experiments::check_fault_tolerance`] for a while, so that an earlier fault can
+    /// heal.
     pub async fn wait_for_fault_tolerance(&self, node: NodeName) -> Result<(), Failure> {
         let start = Instant::now();
         while let Err(failure) = self.check_fault_tolerance(Some(node)).await {
@@ -145,22 +156,37 @@ impl<'a> Experiments<'a> {
     /// Fails if a node without a fault is not running.
     fn check_running(&self) -> Result<(), Failure> {
         let running = self.launcher.running_nodes()?;
-        match self.nodes.difference(&running).find(|node| !self.active.borrow().contains_key(node)) {
-            Some(node) => Err(Failure::new(FailureKind::Refused, format_args!("{node} is not running"))
-                .hint(format_args!("see `dfs-cli cluster logs {node}`"))),
+        match self.nodes.difference(&running).find(|node| !self.active.borrow().contains_key(node))
+        {
+            Some(node) => {
+                Err(Failure::new(FailureKind::Refused, format_args!("{node} is not running"))
+                    .hint(format_args!("see `dfs-cli cluster logs {node}`")))
+            }
             None => Ok(()),
         }
     }
 
     /// Injects these faults at the same time, and returns when the cluster has recovered.
-    pub async fn run(&self, faults: &[(Fault, NodeName)], time: Option<Duration>) -> Result<(), Failure> {
+    pub async fn run(
+        &self,
+        faults: &[(Fault, NodeName)],
+        time: Option<Duration>,
+    ) -> Result<(), Failure> {
         self.workload.warmed_up().await;
         let step = self.results.borrow().last().map_or(1, |last| last.step + 1);
-        try_join_all(faults.iter().map(|&(fault, node)| self.run_one(step, fault, node, time))).await.map(drop)
+        try_join_all(faults.iter().map(|&(fault, node)| self.run_one(step, fault, node, time)))
+            .await
+            .map(drop)
     }
 
     /// Runs one fault, and records its result even if the cluster does not recover.
-    async fn run_one(&self, step: u32, fault: Fault, node: NodeName, time: Option<Duration>) -> Result<(), Failure> {
+    async fn run_one(
+        &self,
+        step: u32,
+        fault: Fault,
+        node: NodeName,
+        time: Option<Duration>,
+    ) -> Result<(), Failure> {
         let status = self.client.admin().status().await?;
         let failures_before = self.workload.failed();
         let was_leader = node == NodeName::metadata(status.leader.node);
@@ -174,7 +200,8 @@ impl<'a> Experiments<'a> {
             replicated: None,
             failed: 0,
         };
-        let mut watch = FaultWatch { began: Instant::now(), progress: Instant::now(), status, result };
+        let mut watch =
+            FaultWatch { began: Instant::now(), progress: Instant::now(), status, result };
 
         self.launcher.program.notes.tell(format_args!("{fault} {node}"));
         let outcome = self.inject_and_watch(&mut watch, time).await;
@@ -185,7 +212,11 @@ impl<'a> Experiments<'a> {
     }
 
     /// Injects a fault, holds it, undoes it, and waits for the cluster to recover.
-    async fn inject_and_watch(&self, watch: &mut FaultWatch, time: Option<Duration>) -> Result<(), Failure> {
+    async fn inject_and_watch(
+        &self,
+        watch: &mut FaultWatch,
+        time: Option<Duration>,
+    ) -> Result<(), Failure> {
         let FaultResult { fault, node, .. } = watch.result;
         if node.role == Role::Gateway {
             // A gateway's fault needs no detection or repair, so there is nothing to watch.
@@ -195,7 +226,8 @@ impl<'a> Experiments<'a> {
             return self.undo(node, fault).await;
         }
 
-        let has_spare = node.role == Role::Storage && watch.status.storage_nodes > watch.status.replication.into();
+        let has_spare = node.role == Role::Storage
+            && watch.status.storage_nodes > watch.status.replication.into();
         let dead_after = self.client.admin().settings().await?.dead_after();
 
         watch.began = Instant::now();
@@ -221,9 +253,11 @@ impl<'a> Experiments<'a> {
                 ));
             }
 
-            // Do not wait for repairs that lack a target node, as for a file with a replica on every node.
+            // Do not wait for repairs that lack a target node, as for a file with a replica on
+            // every node.
             let lacks_target = watch.status.repair.held_back.keys().eq([&WaitReason::NoTarget]);
-            let has_reacted = watch.result.replicated.is_some() || (lacks_target && watch.status.storage_dead > 0);
+            let has_reacted = watch.result.replicated.is_some()
+                || (lacks_target && watch.status.storage_dead > 0);
             if hold.map_or(has_reacted, |hold| watch.began.elapsed() >= hold) {
                 break;
             }
@@ -260,7 +294,8 @@ impl<'a> Experiments<'a> {
             }
         }
 
-        let message = format!("after {fault} {node}, the cluster has not recovered for {}", span(RECOVERY));
+        let message =
+            format!("after {fault} {node}, the cluster has not recovered for {}", span(RECOVERY));
         Err(Failure::new(FailureKind::Unavailable, message).hint("see `dfs-cli status`"))
     }
 
@@ -277,7 +312,8 @@ impl<'a> Experiments<'a> {
             watch.result.detected.get_or_insert(watch.began.elapsed());
         }
 
-        if node.role == Role::Storage && status.repair.copies_made > watch.status.repair.copies_made {
+        if node.role == Role::Storage && status.repair.copies_made > watch.status.repair.copies_made
+        {
             watch.result.first_repair.get_or_insert(watch.began.elapsed());
             watch.progress = Instant::now();
         }
@@ -289,7 +325,12 @@ impl<'a> Experiments<'a> {
     /// Records the first time at which no chunk is under-replicated.
     async fn poll_replication(&self, watch: &mut FaultWatch) {
         if watch.result.replicated.is_none()
-            && self.client.admin().count_copies(None, drop).await.is_ok_and(|totals| totals.under_replicated == 0)
+            && self
+                .client
+                .admin()
+                .count_copies(None, drop)
+                .await
+                .is_ok_and(|totals| totals.under_replicated == 0)
         {
             watch.result.replicated = Some(watch.began.elapsed());
         }
@@ -304,7 +345,8 @@ impl<'a> Experiments<'a> {
             Fault::Restart => self.launcher.stop(node).await,
             Fault::Wipe => {
                 self.launcher.kill(node).await?;
-                // Check again: the node may have received a chunk's only replica since the first check.
+                // Check again: the node may have received a chunk's only replica since the first
+                // check.
                 self.check_last_replicas(node).await?;
                 self.launcher.wipe(node)
             }
@@ -325,7 +367,12 @@ impl<'a> Experiments<'a> {
             let (file, content) = self.workload.upload_unique().await?;
             let Some(blob) = file.blob else { continue };
             let page = self.client.tree().locate_page(file.inode, blob, GroupIndex(0)).await?;
-            if page.groups.iter().flat_map(|group| &group.holders).all(|holder| holder.node != node.id) {
+            if page
+                .groups
+                .iter()
+                .flat_map(|group| &group.holders)
+                .all(|holder| holder.node != node.id)
+            {
                 continue;
             }
 
@@ -334,8 +381,11 @@ impl<'a> Experiments<'a> {
             while watch.began.elapsed() < RECOVERY {
                 self.client.verify(&file, &Verification::default()).await?;
                 sleep(POLL).await;
-                let receipts =
-                    self.client.admin().receipts(ReceiptFilter::Chunk(blob, GroupIndex(0).chunk(0)), 8).await?;
+                let receipts = self
+                    .client
+                    .admin()
+                    .receipts(ReceiptFilter::Chunk(blob, GroupIndex(0).chunk(0)), 8)
+                    .await?;
                 if receipts.iter().any(|receipt| receipt.change == CopyChange::Damaged) {
                     watch.result.detected = Some(watch.began.elapsed());
                     return Ok(());
@@ -356,7 +406,9 @@ impl<'a> Experiments<'a> {
         match fault {
             Fault::Kill | Fault::Restart | Fault::Wipe => self.launcher.restart(node).await?,
             Fault::Pause => self.launcher.send(node, Signal::CONT)?,
-            Fault::Fill | Fault::SlowDisk | Fault::Partition => self.launcher.set_fault(node, None)?,
+            Fault::Fill | Fault::SlowDisk | Fault::Partition => {
+                self.launcher.set_fault(node, None)?
+            }
             Fault::Corrupt | Fault::Tour => {}
         }
         self.active.borrow_mut().remove(&node);
@@ -387,11 +439,14 @@ enum Trouble {
 
 /// Returns how unhealthy the leader considers a node.
 fn trouble(status: &ClusterSummary, name: NodeName) -> Trouble {
-    if let Some(node) = status.storage_troubled.iter().find(|node| NodeName::storage(node.address.node) == name) {
+    if let Some(node) =
+        status.storage_troubled.iter().find(|node| NodeName::storage(node.address.node) == name)
+    {
         return if is_in_service(node) { Trouble::Slow } else { Trouble::OutOfService };
     }
 
-    let is_troubled = status.metadata_troubled.iter().any(|node| NodeName::metadata(node.address.node) == name);
+    let is_troubled =
+        status.metadata_troubled.iter().any(|node| NodeName::metadata(node.address.node) == name);
     if is_troubled { Trouble::OutOfService } else { Trouble::Healthy }
 }
 
@@ -401,5 +456,8 @@ fn all_in_service(status: &ClusterSummary) -> bool {
 }
 
 fn is_in_service(node: &UnhealthyNode) -> bool {
-    node.health == Health::Alive && node.mode == NodeMode::Active && !node.refuses_chunks && node.unreachable.is_none()
+    node.health == Health::Alive
+        && node.mode == NodeMode::Active
+        && !node.refuses_chunks
+        && node.unreachable.is_none()
 }

@@ -55,11 +55,16 @@ impl Verdict {
 
     /// Formats the verdict as text.
     pub fn text(&self, lay_out: LayOut) -> String {
-        let mut table =
-            Table::new(lay_out, [">STEP", "FAULT", "NODE", ">DETECTED", ">FIRST REPAIR", ">REPLICATED", ">FAILED"]);
-        let time = |time: Option<Duration>| time.map_or("-".to_owned(), |time| format!("{:.1} s", time.as_secs_f64()));
+        let mut table = Table::new(
+            lay_out,
+            [">STEP", "FAULT", "NODE", ">DETECTED", ">FIRST REPAIR", ">REPLICATED", ">FAILED"],
+        );
+        let time = |time: Option<Duration>| {
+            time.map_or("-".to_owned(), |time| format!("{:.1} s", time.as_secs_f64()))
+        };
         for result in &self.faults {
-            let node = format!("{}{}", result.node, if result.was_leader { " (leader)" } else { "" });
+            let node =
+                format!("{}{}", result.node, if result.was_leader { " (leader)" } else { "" });
             table.row([
                 &result.step,
                 &result.fault,
@@ -138,8 +143,8 @@ struct FaultReport {
     detected_ms: Option<u64>,
     /// Time until repair or rebalancing made the next replica; null if there was none.
     first_repair_ms: Option<u64>,
-    /// Time until all chunks had all their replicas, or all metadata nodes had their vote. This is checked once the
-    /// node is dead or the fault is undone.
+    /// Time until all chunks had all their replicas, or all metadata nodes had their vote. This is
+    /// checked once the node is dead or the fault is undone.
     replicated_ms: Option<u64>,
     /// Number of operations that failed during the fault.
     failed_operations: u64,

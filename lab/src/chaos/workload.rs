@@ -1,8 +1,11 @@
-//! Simulated users who write, read and delete files during faults, and check that no acknowledged change is lost.
+//! Simulated users who write, read and delete files during faults, and check that no acknowledged
+//! change is lost.
 
 use super::random_below;
 use dfs_client::failure::Failure;
-use dfs_client::{Client, ClientError, ErrorKind, FileInfo, FileName, ReaderSource, Replace, UploadRequest, World};
+use dfs_client::{
+    Client, ClientError, ErrorKind, FileInfo, FileName, ReaderSource, Replace, UploadRequest, World,
+};
 use dfs_machine::Notes;
 use futures_util::future::join_all;
 use rand_chacha::ChaCha8Rng;
@@ -123,13 +126,16 @@ impl Workload {
         let mut name_count = 0;
 
         while !self.is_over.get() {
-            let is_new = name_count == 0 || name_count < NAMES_PER_USER && random_below(&mut random, 4) == 0;
+            let is_new =
+                name_count == 0 || name_count < NAMES_PER_USER && random_below(&mut random, 4) == 0;
             name_count += usize::from(is_new);
             let index = if is_new { name_count - 1 } else { random_below(&mut random, name_count) };
             let name = format!("{}{user}/{}", self.prefix, index);
 
-            let size_max = if random_below(&mut random, 25) == 0 { LARGE_BYTES_MAX } else { SMALL_BYTES_MAX };
-            let content = Content { seed: random.next_u64(), size: random_below(&mut random, size_max) };
+            let size_max =
+                if random_below(&mut random, 25) == 0 { LARGE_BYTES_MAX } else { SMALL_BYTES_MAX };
+            let content =
+                Content { seed: random.next_u64(), size: random_below(&mut random, size_max) };
 
             // Always write a new name. Old names get 20% writes, 10% deletions and 70% reads.
             let start = Instant::now();
@@ -203,7 +209,12 @@ impl Workload {
             result => Some(result?),
         };
 
-        if self.possible.borrow().get(name).is_some_and(|possible| !possible.allows(bytes.as_deref())) {
+        if self
+            .possible
+            .borrow()
+            .get(name)
+            .is_some_and(|possible| !possible.allows(bytes.as_deref()))
+        {
             self.totals.borrow_mut().lost.insert(name.to_owned());
         }
         Ok(())
@@ -230,7 +241,9 @@ impl Workload {
         if totals.lost.is_empty() && totals.unchecked.is_none() {
             self.client
                 .tree()
-                .delete_all(&self.prefix, |entry, error| self.notes.tell(format_args!("{}: {error}", entry.text())))
+                .delete_all(&self.prefix, |entry, error| {
+                    self.notes.tell(format_args!("{}: {error}", entry.text()))
+                })
                 .await;
         }
         totals

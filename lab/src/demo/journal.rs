@@ -33,7 +33,12 @@ impl Journal {
 
     /// Adds a step of the demo that began at `started` and ends now.
     pub fn add(&mut self, name: &'static str, text: impl Into<String>, started: Instant) {
-        let step = JournalStep { at: started - self.started, name, text: text.into(), took: started.elapsed() };
+        let step = JournalStep {
+            at: started - self.started,
+            name,
+            text: text.into(),
+            took: started.elapsed(),
+        };
         self.notes.tell(format_args!("{name}: {}", step.text));
         self.steps.push(step);
     }

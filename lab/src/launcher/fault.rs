@@ -17,10 +17,14 @@ impl Launcher {
     pub fn lock_faults(&self) -> Result<File, Failure> {
         self.record()?;
         let path = self.layout.root().join("nodes/chaos.lock");
-        let file = File::create(&path).map_err(|cause| Failure::local_file("lock", &path, &cause))?;
+        let file =
+            File::create(&path).map_err(|cause| Failure::local_file("lock", &path, &cause))?;
 
         if !local_file::try_lock(&file, &path) {
-            return Err(Failure::new(FailureKind::Refused, "another `dfs-cli chaos` is running on this cluster"));
+            return Err(Failure::new(
+                FailureKind::Refused,
+                "another `dfs-cli chaos` is running on this cluster",
+            ));
         }
         Ok(file)
     }
@@ -28,10 +32,12 @@ impl Launcher {
     /// Sends a signal to a node, and does not wait for its effect.
     pub fn send(&self, name: NodeName, signal: Signal) -> Result<(), Failure> {
         let process = self.running(name).ok_or_else(|| not_running(name))?;
-        process
-            .signal(signal)
-            .map(drop)
-            .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot signal {name}: {}", plain(&cause))))
+        process.signal(signal).map(drop).map_err(|cause| {
+            Failure::new(
+                FailureKind::Other,
+                format_args!("cannot signal {name}: {}", plain(&cause)),
+            )
+        })
     }
 
     /// Makes a node simulate `fault`, or stop doing so with `None`. A restart also clears it.
@@ -55,8 +61,10 @@ impl Launcher {
     /// Finds `pattern` in a storage node's newest chunks, and flips one of its bits on disk.
     pub async fn flip_bit(&self, name: NodeName, pattern: Vec<u8>) -> Result<(), Failure> {
         let segments = self.layout.node(name).join("data/segments");
-        let flip =
-            move || flip_bit(&segments, &pattern).map_err(|cause| Failure::local_file("damage", &segments, &cause));
+        let flip = move || {
+            flip_bit(&segments, &pattern)
+                .map_err(|cause| Failure::local_file("damage", &segments, &cause))
+        };
         self.world.scope.blocking(flip).await.map_err(|_| Failure::interrupted())?
     }
 }
@@ -64,14 +72,18 @@ impl Launcher {
 /// Searches the segment files for `pattern`, newest data first, and flips a bit in it.
 fn flip_bit(directory: &Path, pattern: &[u8]) -> io::Result<()> {
     const STEP: usize = 1 << 20;
-    let mut paths = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    let mut paths = std::fs::read_dir(directory)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<io::Result<Vec<_>>>()?;
     paths.sort();
 
     // Let the reads overlap, so that a pattern across a boundary is found too.
     let mut buffer = vec![0; STEP + pattern.len()];
     for path in paths.iter().rev() {
         let file = File::options().read(true).write(true).open(path)?;
-        for offset in (0..=file.metadata()?.len() / STEP as u64).rev().map(|step| step * STEP as u64) {
+        for offset in
+            (0..=file.metadata()?.len() / STEP as u64).rev().map(|step| step * STEP as u64)
+        {
             let length = file.read_at(&mut buffer, offset)?;
             if let Some(position) = memchr::memmem::find(&buffer[..length], pattern) {
                 return file

@@ -45,9 +45,10 @@ impl Launcher {
         let credentials = add_dev_user(&client).await;
         client.close().await;
 
-        let text = toml::to_string(&credentials?).map_err(|error| Failure::new(FailureKind::Other, error))?;
-        let heading =
-            "# The access key of the user dev. If this file is missing, `dfs-cli cluster up` creates another key.";
+        let text = toml::to_string(&credentials?)
+            .map_err(|error| Failure::new(FailureKind::Other, error))?;
+        let heading = "# The access key of the user dev. If this file is missing, `dfs-cli \
+                       cluster up` creates another key.";
         local_file::replace(&path, format!("{heading}\n{text}").as_bytes(), 0o600)
     }
 
@@ -55,20 +56,31 @@ impl Launcher {
     pub fn s3(&self) -> Result<LocalS3, Failure> {
         let gateways: Vec<LocalNode> =
             self.nodes()?.into_iter().filter(|node| node.name.role == Role::Gateway).collect();
-        let Some(gateway) = gateways.iter().find(|node| node.pid.is_some()).or(gateways.first()).cloned() else {
-            let message = format!("the cluster in {} has no S3 gateway", self.layout.root().display());
-            return Err(Failure::new(FailureKind::NotFound, message).hint("add one with `dfs-cli cluster up -d -g 1`"));
+        let Some(gateway) =
+            gateways.iter().find(|node| node.pid.is_some()).or(gateways.first()).cloned()
+        else {
+            let message =
+                format!("the cluster in {} has no S3 gateway", self.layout.root().display());
+            return Err(Failure::new(FailureKind::NotFound, message)
+                .hint("add one with `dfs-cli cluster up -d -g 1`"));
         };
 
         let path = self.layout.access_key();
-        let read = || toml::from_str(&std::fs::read_to_string(&path)?).map_err(|_| io::Error::other("it is damaged"));
+        let read = || {
+            toml::from_str(&std::fs::read_to_string(&path)?)
+                .map_err(|_| io::Error::other("it is damaged"))
+        };
         let credentials = read().map_err(|cause| {
-            Failure::local_file("read", &path, &cause).hint("without this file, `dfs-cli cluster up` creates a new key")
+            Failure::local_file("read", &path, &cause)
+                .hint("without this file, `dfs-cli cluster up` creates a new key")
         })?;
 
         Ok(LocalS3 {
             gateway,
-            endpoints: gateways.iter().map(|node| Endpoint::loopback(node.address.port())).collect(),
+            endpoints: gateways
+                .iter()
+                .map(|node| Endpoint::loopback(node.address.port()))
+                .collect(),
             credentials,
         })
     }

@@ -1,4 +1,5 @@
-//! The machines of a local cluster: creates them with `init` and `join`, and lets their services start nodes.
+//! The machines of a local cluster: creates them with `init` and `join`, and lets their services
+//! start nodes.
 
 use super::ready::{self, Starts};
 use super::{ClusterRecord, Launcher, READY_TIMEOUT, Shape};
@@ -34,18 +35,29 @@ pub(super) struct Hosts<'l> {
     record: &'l ClusterRecord,
     /// The key of the cluster's root authority.
     ///
-    /// Absent in a cluster that release 0.1.0 created. Such a cluster has development certificates, and uses `certs/` as the directory of its only machine.
+    /// Absent in a cluster that release 0.1.0 created. Such a cluster has development certificates,
+    /// and uses `certs/` as the directory of its only machine.
     root: Option<RecoveryKey>,
 }
 
 impl Launcher {
     /// Creates the files that nodes need to join or start, and renews expiring certificates.
-    pub(super) async fn prepare<'l>(&'l self, record: &'l ClusterRecord) -> Result<Hosts<'l>, Failure> {
-        let certificates = CertificateDirectory::new(&self.layout.certificates(), self.program.notes);
+    pub(super) async fn prepare<'l>(
+        &'l self,
+        record: &'l ClusterRecord,
+    ) -> Result<Hosts<'l>, Failure> {
+        let certificates =
+            CertificateDirectory::new(&self.layout.certificates(), self.program.notes);
         if !self.layout.certificates().join("ca.pem").exists() {
             if record.cluster.is_some() {
-                return Err(Failure::new(FailureKind::NotFound, "the certificates of this cluster are gone")
-                    .hint("put the directory `certs` back, or start over with `dfs-cli cluster down --purge`"));
+                return Err(Failure::new(
+                    FailureKind::NotFound,
+                    "the certificates of this cluster are gone",
+                )
+                .hint(
+                    "put the directory `certs` back, or start over with `dfs-cli cluster down \
+                     --purge`",
+                ));
             }
             // Remove the key that an interrupted first start may have left without a certificate.
             let _ = std::fs::remove_file(self.layout.certificates().join("ca.key"));
@@ -58,11 +70,14 @@ impl Launcher {
         // Nodes get their certificates when they join, except in a cluster from release 0.1.0.
         let legacy_nodes: Vec<NodeName> =
             if hosts.root.is_none() { record.shape.names().collect() } else { Vec::new() };
-        certificates.complete(&self.world, legacy_nodes.iter().map(|name| (name.role, name.id.to_string())))?;
+        certificates.complete(
+            &self.world,
+            legacy_nodes.iter().map(|name| (name.role, name.id.to_string())),
+        )?;
 
         let client_file = format!(
-            "# The cluster file for clients: `dfs-cli … --cluster {}`.\n\
-             addresses = {:?}\nca = \"certs/ca.pem\"\ncertificate = \"certs/client.pem\"\nkey = \"certs/client.key\"\n",
+            "# The cluster file for clients: `dfs-cli … --cluster {}`.\naddresses = {:?}\nca = \
+             \"certs/ca.pem\"\ncertificate = \"certs/client.pem\"\nkey = \"certs/client.key\"\n",
             self.layout.root().display(),
             record.metadata_addresses(),
         );
@@ -77,7 +92,8 @@ impl Launcher {
             return Ok(hosts);
         };
         for name in record.shape.names() {
-            certificates.link(name, &Path::new("..").join(hosts.path(record.shape.host_of(name))))?;
+            certificates
+                .link(name, &Path::new("..").join(hosts.path(record.shape.host_of(name))))?;
         }
         hosts.renew_expiring_certificates(root)?;
         Ok(hosts)
@@ -93,9 +109,12 @@ impl Hosts<'_> {
             let Ok(file) = machine.read() else { continue };
 
             let is_valid = |stem: String| {
-                machine.identity(stem).is_ok_and(|identity| remaining(identity.expires(), world.wall_clock.now()) > DAY)
+                machine.identity(stem).is_ok_and(|identity| {
+                    remaining(identity.expires(), world.wall_clock.now()) > DAY
+                })
             };
-            let mut stems = file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]);
+            let mut stems =
+                file.nodes.iter().map(|node| node.name.to_string()).chain([HOST.to_owned()]);
             if !stems.all(is_valid) {
                 root.renew_machine(world, &machine, &file)?;
             }
@@ -105,11 +124,19 @@ impl Hosts<'_> {
 
     /// Returns the directory of a machine, relative to the cluster directory.
     fn path(&self, host: u16) -> String {
-        if self.root.is_some() { format!("hosts/{}", self.record.shape.host_name(host)) } else { "certs".to_owned() }
+        if self.root.is_some() {
+            format!("hosts/{}", self.record.shape.host_name(host))
+        } else {
+            "certs".to_owned()
+        }
     }
 
     fn machine(&self, host: u16) -> MachineDirectory {
-        MachineDirectory::on(Arc::new(Linux), self.launcher.layout.root().join(self.path(host)), self.launcher.program)
+        MachineDirectory::on(
+            Arc::new(Linux),
+            self.launcher.layout.root().join(self.path(host)),
+            self.launcher.program,
+        )
     }
 
     fn options(&self, host: u16) -> HostOptions {
@@ -137,12 +164,18 @@ impl Hosts<'_> {
     /// Writes a `machine.toml` that lists the nodes of a cluster from release 0.1.0.
     async fn adopt(&self) -> Result<(), Failure> {
         let cluster = self.record.cluster.ok_or_else(|| {
-            Failure::new(FailureKind::Refused, "an earlier release has begun to create this cluster")
-                .hint("start over with `dfs-cli cluster down --purge`")
+            Failure::new(
+                FailureKind::Refused,
+                "an earlier release has begun to create this cluster",
+            )
+            .hint("start over with `dfs-cli cluster down --purge`")
         })?;
 
-        let mut file = self.options(1).describe(&self.launcher.world, cluster, Vec::new(), None).await?;
-        let node = |name| MachineNode::new(name, self.record.ports[&name], None, Some(self.place(name).home));
+        let mut file =
+            self.options(1).describe(&self.launcher.world, cluster, Vec::new(), None).await?;
+        let node = |name| {
+            MachineNode::new(name, self.record.ports[&name], None, Some(self.place(name).home))
+        };
         file.nodes = self.record.shape.names().map(node).collect();
         self.machine(1).write(&file)
     }
@@ -155,18 +188,23 @@ impl Hosts<'_> {
         let world = &self.launcher.world;
         let shape = self.record.shape;
 
-        // Join in the order of the names, because the cluster numbers its nodes as they join. One invitation covers either a gateway, or a host's storage nodes and at most one metadata node.
-        let mut pending_nodes: BTreeSet<NodeName> = shape.names().filter(|name| !self.has_joined(*name)).collect();
+        // Join in the order of the names, because the cluster numbers its nodes as they join. One
+        // invitation covers either a gateway, or a host's storage nodes and at most one metadata
+        // node.
+        let mut pending_nodes: BTreeSet<NodeName> =
+            shape.names().filter(|name| !self.has_joined(*name)).collect();
         while let Some(first) = pending_nodes.pop_first() {
             let host = shape.host_of(first);
-            let storage_nodes =
-                pending_nodes.extract_if(.., |name| name.role == Role::Storage && shape.host_of(*name) == host);
-            let local: Vec<_> = [first].into_iter().chain(storage_nodes).map(|name| self.place(name)).collect();
+            let storage_nodes = pending_nodes
+                .extract_if(.., |name| name.role == Role::Storage && shape.host_of(*name) == host);
+            let local: Vec<_> =
+                [first].into_iter().chain(storage_nodes).map(|name| self.place(name)).collect();
             let machine = self.machine(host);
             let options = self.options(host);
             create_private(machine.root())?;
 
-            let founds_cluster = shape.names().next() == Some(first) && self.record.cluster.is_none();
+            let founds_cluster =
+                shape.names().next() == Some(first) && self.record.cluster.is_none();
             if founds_cluster {
                 let settings = ClusterSettings {
                     replication: shape.replication(),
@@ -185,7 +223,9 @@ impl Hosts<'_> {
                 _ => InvitedRole::Storage,
             };
             let invitation = client.joining().invite(role, 1, READY_TIMEOUT).await?;
-            Joining { local, host: options, ..Joining::default() }.run(world, &machine, &invitation).await?;
+            Joining { local, host: options, ..Joining::default() }
+                .run(world, &machine, &invitation)
+                .await?;
 
             if !self.has_joined(first) {
                 return Err(Failure::new(
@@ -202,11 +242,17 @@ impl Hosts<'_> {
     ///
     /// Does nothing if `starts` already contains a node.
     async fn start_members(&self, client: &Client, starts: &mut Starts) -> Result<(), Failure> {
-        let members = self.record.shape.names().filter(|name| name.role == Role::Metadata && self.has_joined(*name));
+        let members = self
+            .record
+            .shape
+            .names()
+            .filter(|name| name.role == Role::Metadata && self.has_joined(*name));
         let members: Vec<_> = members.collect();
         if starts.is_empty() {
             self.start(&members, starts).await?;
-            self.launcher.wait_until_ready(client, members[..1].to_vec(), starts, |_, failure| Err(failure)).await?;
+            self.launcher
+                .wait_until_ready(client, members[..1].to_vec(), starts, |_, failure| Err(failure))
+                .await?;
         }
         Ok(())
     }
@@ -227,17 +273,20 @@ impl Hosts<'_> {
 
         // Wait until the services have consumed all start requests.
         while let Some(first) = pending_nodes.first() {
-            let hosts: BTreeSet<_> = pending_nodes.iter().map(|name| self.record.shape.host_of(*name)).collect();
+            let hosts: BTreeSet<_> =
+                pending_nodes.iter().map(|name| self.record.shape.host_of(*name)).collect();
             for host in hosts {
                 self.ensure_service(&self.machine(host))?;
             }
 
             if Instant::now() >= deadline {
                 let log = self.machine(self.record.shape.host_of(*first)).path(local::LOG);
-                let message = format!("the service has not started {first}: {}", local::log_file::last_message(&log));
-                return Err(
-                    Failure::new(FailureKind::Other, message).hint(format_args!("its log is {}", log.display()))
+                let message = format!(
+                    "the service has not started {first}: {}",
+                    local::log_file::last_message(&log)
                 );
+                return Err(Failure::new(FailureKind::Other, message)
+                    .hint(format_args!("its log is {}", log.display())));
             }
 
             sleep(POLL_INTERVAL).await;
@@ -300,15 +349,16 @@ fn create_file(path: &Path, text: &str) -> Result<(), Failure> {
 fn settings_text(record: &ClusterRecord, name: NodeName, machine: &str) -> String {
     let data = if name.role == Role::Gateway { "" } else { "data = \"data\"\n" };
     let mut text = format!(
-        "# Settings of {name}, which you may edit; see `dfs-cli node --help`.\n\
-         node = {}\nlisten = \"{}\"\n{data}ca = \"../../certs/ca.pem\"\n\
-         certificate = \"../../{machine}/{name}.pem\"\nkey = \"../../{machine}/{name}.key\"\n",
+        "# Settings of {name}, which you may edit; see `dfs-cli node --help`.\nnode = {}\nlisten \
+         = \"{}\"\n{data}ca = \"../../certs/ca.pem\"\ncertificate = \
+         \"../../{machine}/{name}.pem\"\nkey = \"../../{machine}/{name}.key\"\n",
         name.id,
         record.address(name),
     );
 
     if name.role == Role::Storage {
-        // Set a fixed reserve. The default is a share of the file system, which is often more than a workstation's free space.
+        // Set a fixed reserve. The default is a share of the file system, which is often more than
+        // a workstation's free space.
         text += "reserve_bytes = \"1GiB\"\n";
     }
     if name.role == Role::Storage && record.shape.hosts() > 1 {
@@ -327,16 +377,21 @@ mod tests {
     #[test]
     fn the_launchers_settings_are_settings_that_a_node_takes() {
         let shape = Shape::new(3, 1).unwrap();
-        let record = ClusterRecord { shape, ports: shape.names().zip(20_001..).collect(), cluster: None };
+        let record =
+            ClusterRecord { shape, ports: shape.names().zip(20_001..).collect(), cluster: None };
 
         for name in shape.names() {
             let text = settings_text(&record, name, "certs");
             let path = Path::new("/c/nodes/n/node.toml");
             let file = Some(SettingsFile { path, text: &text });
-            let settings = NodeSettings::load(name.role, &Sources { file, ..Sources::default() }).unwrap();
+            let settings =
+                NodeSettings::load(name.role, &Sources { file, ..Sources::default() }).unwrap();
             assert_eq!(settings.node, name.id);
             assert_eq!(settings.listen.port(), record.ports[&name]);
-            assert_eq!(settings.certificate, Path::new(&format!("/c/nodes/n/../../certs/{name}.pem")));
+            assert_eq!(
+                settings.certificate,
+                Path::new(&format!("/c/nodes/n/../../certs/{name}.pem"))
+            );
         }
     }
 }

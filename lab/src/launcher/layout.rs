@@ -24,7 +24,9 @@ pub struct Layout(PathBuf);
 impl Layout {
     /// Returns the file paths for a cluster directory, which need not exist yet.
     pub fn of(directory: &Path) -> Result<Layout, Failure> {
-        std::path::absolute(directory).map(Layout).map_err(|cause| Failure::local_file("find", directory, &cause))
+        std::path::absolute(directory)
+            .map(Layout)
+            .map_err(|cause| Failure::local_file("find", directory, &cause))
     }
 
     /// Returns the cluster directory.
@@ -94,7 +96,11 @@ impl Layout {
 
     /// True if the cluster directory contains nothing but its lock file.
     pub fn is_empty(&self) -> Result<bool, Failure> {
-        let names = || std::fs::read_dir(&self.0)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>();
+        let names = || {
+            std::fs::read_dir(&self.0)?
+                .map(|entry| Ok(entry?.file_name()))
+                .collect::<io::Result<Vec<_>>>()
+        };
         let names = names().map_err(|cause| Failure::local_file("read", &self.0, &cause))?;
         Ok(names.iter().all(|name| name == "lock"))
     }

@@ -26,15 +26,20 @@ impl DirectoryLock {
         let path = layout.lock();
 
         loop {
-            let result = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
+            let result =
+                OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
             let file = result.map_err(|cause| Failure::local_file("lock", &path, &cause))?;
             if local_file::try_lock(&file, &path) {
                 return Ok(DirectoryLock { _file: file });
             }
 
             if Instant::now() >= deadline {
-                let message = format!("another command is changing the cluster in {}", layout.root().display());
-                return Err(Failure::new(FailureKind::Other, message).hint("try again when it has finished"));
+                let message = format!(
+                    "another command is changing the cluster in {}",
+                    layout.root().display()
+                );
+                return Err(Failure::new(FailureKind::Other, message)
+                    .hint("try again when it has finished"));
             }
             sleep(RETRY).await;
         }

@@ -46,10 +46,13 @@ impl MissingNodes {
         let mut hints: Vec<String> = hint.into_iter().collect();
         hints.push(format!("{subject} needs {required_count} of {role_count} {} nodes", name.role));
         if self.is_new {
-            hints.push("`dfs-cli cluster down --purge` lets you start over with other ports".to_owned());
+            hints.push(
+                "`dfs-cli cluster down --purge` lets you start over with other ports".to_owned(),
+            );
         }
 
-        let messages: Vec<&str> = self.reasons.values().map(|reason| reason.message.as_str()).collect();
+        let messages: Vec<&str> =
+            self.reasons.values().map(|reason| reason.message.as_str()).collect();
         Err(Failure::new(kind, messages.join("; ")).hint(hints.join("; ")))
     }
 
@@ -67,8 +70,11 @@ mod tests {
     /// Marks `names` as missing. Returns the error's hint, or `None` if the cluster works.
     fn hint(metadata: u16, storage: u16, is_new: bool, names: &[&str]) -> Option<String> {
         let mut missing = MissingNodes::new(Shape::new(metadata, storage).unwrap(), is_new);
-        let reason = |name: &str| Failure::new(FailureKind::Other, format_args!("{name} ended")).hint("see its log");
-        let outcome = names.iter().try_for_each(|name| missing.add(name.parse().unwrap(), reason(name)));
+        let reason = |name: &str| {
+            Failure::new(FailureKind::Other, format_args!("{name} ended")).hint("see its log")
+        };
+        let outcome =
+            names.iter().try_for_each(|name| missing.add(name.parse().unwrap(), reason(name)));
 
         let failure = outcome.err()?;
         assert!(names.iter().all(|name| failure.message.contains(name)), "{failure}");
@@ -83,7 +89,10 @@ mod tests {
         let needs = |text: &str| Some(format!("see its log; {text}"));
         let two = hint(3, 3, false, &["metadata-1", "metadata-3"]);
         assert_eq!(two, needs("the cluster needs 2 of 3 metadata nodes"));
-        assert_eq!(hint(1, 1, false, &["storage-1"]), needs("the cluster needs 1 of 1 storage nodes"));
+        assert_eq!(
+            hint(1, 1, false, &["storage-1"]),
+            needs("the cluster needs 1 of 1 storage nodes")
+        );
         let storage = hint(3, 3, false, &["metadata-1", "storage-1", "storage-2"]);
         assert_eq!(storage, needs("the cluster needs 2 of 3 storage nodes"));
     }
@@ -92,6 +101,8 @@ mod tests {
     fn the_first_start_needs_all_metadata_nodes() {
         assert_eq!(hint(3, 3, true, &["storage-2"]), None);
         let metadata = hint(3, 3, true, &["metadata-3"]);
-        assert!(metadata.is_some_and(|hint| hint.contains("the first start needs 3 of 3 metadata nodes; `dfs-cli")));
+        assert!(metadata.is_some_and(|hint| {
+            hint.contains("the first start needs 3 of 3 metadata nodes; `dfs-cli")
+        }));
     }
 }

@@ -1,4 +1,5 @@
-//! Chooses free ports for the nodes of a local cluster, and keeps other launchers from choosing them too.
+//! Chooses free ports for the nodes of a local cluster, and keeps other launchers from choosing
+//! them too.
 
 use super::{Launcher, Shape};
 use dfs_client::failure::{Failure, FailureKind, plain};
@@ -12,7 +13,8 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// The ports to choose from.
 ///
-/// They are below Linux's ephemeral ports, which start at 32768, so no client takes the port of a stopped node.
+/// They are below Linux's ephemeral ports, which start at 32768, so no client takes the port of a
+/// stopped node.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
 /// The port of each node.
@@ -20,7 +22,8 @@ pub type Ports = BTreeMap<NodeName, u16>;
 
 /// Keeps other launchers from choosing some ports, even while no node listens on them.
 ///
-/// A reservation is a Unix socket with an abstract name (`unix(7)`). Like a port, the name belongs to the network namespace. It is released when this value is dropped or the process exits.
+/// A reservation is a Unix socket with an abstract name (`unix(7)`). Like a port, the name belongs
+/// to the network namespace. It is released when this value is dropped or the process exits.
 #[derive(Debug, Default)]
 pub struct PortReservations(Mutex<Vec<UnixDatagram>>);
 
@@ -39,7 +42,8 @@ impl PortReservations {
     pub fn reserve_free(&self, random: u16) -> std::io::Result<u16> {
         let first = PORTS.start + random % (PORTS.end - PORTS.start);
         for port in (first..PORTS.end).chain(PORTS.start..first) {
-            // Reserve the port before probing it. The probe binds the port for a moment, which could make another launcher's node fail to start.
+            // Reserve the port before probing it. The probe binds the port for a moment, which
+            // could make another launcher's node fail to start.
             let probe = reservation(port).and_then(|socket| {
                 UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
                 TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
@@ -71,12 +75,17 @@ impl Launcher {
 
         for name in shape.names() {
             while !ports.contains_key(&name) {
-                let result = self.reservations.reserve_free(u16::from_le_bytes(self.world.entropy.bytes()));
+                let result =
+                    self.reservations.reserve_free(u16::from_le_bytes(self.world.entropy.bytes()));
                 let port = result.map_err(|cause| {
-                    Failure::new(FailureKind::Other, format_args!("found no free port for {name}: {}", plain(&cause)))
+                    Failure::new(
+                        FailureKind::Other,
+                        format_args!("found no free port for {name}: {}", plain(&cause)),
+                    )
                 })?;
 
-                // Skip a port that one of our nodes already has. Reserving it above failed if another process held the reservation at that moment.
+                // Skip a port that one of our nodes already has. Reserving it above failed if
+                // another process held the reservation at that moment.
                 if !ports.values().any(|old| *old == port) {
                     ports.insert(name, port);
                 }
@@ -117,7 +126,9 @@ mod tests {
     async fn clusters_that_start_together_get_different_ports() {
         let launchers = [launcher(1), launcher(1)];
         let shape = Shape::new(3, 7).unwrap();
-        let chosen = launchers.iter().flat_map(|launcher| launcher.choose_ports(shape, Ports::new()).unwrap());
+        let chosen = launchers
+            .iter()
+            .flat_map(|launcher| launcher.choose_ports(shape, Ports::new()).unwrap());
         let ports: BTreeSet<_> = chosen.map(|(_, port)| port).collect();
 
         assert_eq!(ports.len(), 20);
@@ -141,7 +152,8 @@ mod tests {
         let udp = addresses().find_map(|address| UdpSocket::bind(address).ok()).unwrap();
         let tcp = addresses().rev().find_map(|address| TcpListener::bind(address).ok()).unwrap();
 
-        for busy_port in [udp.local_addr(), tcp.local_addr()].map(|address| address.unwrap().port()) {
+        for busy_port in [udp.local_addr(), tcp.local_addr()].map(|address| address.unwrap().port())
+        {
             let port = PortReservations::default().reserve_free(busy_port - PORTS.start).unwrap();
             assert!(port != busy_port && PORTS.contains(&port), "{port}");
         }

@@ -1,6 +1,7 @@
 //! Waits until the nodes of a local cluster are ready.
 //!
-//! The leader reports the state of metadata and storage nodes. A gateway is ready when it listens on its port.
+//! The leader reports the state of metadata and storage nodes. A gateway is ready when it listens
+//! on its port.
 
 use super::{Launcher, READY_TIMEOUT};
 use dfs_client::failure::{Failure, FailureKind};
@@ -22,13 +23,18 @@ pub type Starts = BTreeMap<NodeName, Instant>;
 
 /// Returns client settings with short timeouts, for polling a cluster that is starting.
 pub fn client_settings() -> ClientSettings {
-    ClientSettings { connect_timeout: REQUEST_TIMEOUT, operation_timeout: REQUEST_TIMEOUT, ..ClientSettings::default() }
+    ClientSettings {
+        connect_timeout: REQUEST_TIMEOUT,
+        operation_timeout: REQUEST_TIMEOUT,
+        ..ClientSettings::default()
+    }
 }
 
 impl Launcher {
     /// Waits until the nodes in `names` are ready.
     ///
-    /// Calls `on_failure` for each node that exits or is not ready in time. An error from `on_failure` ends the wait and is returned.
+    /// Calls `on_failure` for each node that exits or is not ready in time. An error from
+    /// `on_failure` ends the wait and is returned.
     pub(super) async fn wait_until_ready(
         &self,
         client: &Client,
@@ -38,7 +44,8 @@ impl Launcher {
     ) -> Result<(), Failure> {
         let node_failure = |kind, name: NodeName, problem: String| {
             let log = self.layout.log(name);
-            let message = format!("{name} {problem}; last log message: {}", log_file::last_message(&log));
+            let message =
+                format!("{name} {problem}; last log message: {}", log_file::last_message(&log));
             Failure::new(kind, message).hint(format_args!("its log is {}", log.display()))
         };
 
@@ -46,7 +53,14 @@ impl Launcher {
         let mut fewest_late = names.len();
         loop {
             for name in names.extract_if(.., |name| self.running(*name).is_none()) {
-                on_failure(name, node_failure(FailureKind::Other, name, "ended while it was starting".to_owned()))?;
+                on_failure(
+                    name,
+                    node_failure(
+                        FailureKind::Other,
+                        name,
+                        "ended while it was starting".to_owned(),
+                    ),
+                )?;
             }
 
             let late_nodes = self.find_late_nodes(client, &names, starts).await?;
@@ -60,7 +74,8 @@ impl Launcher {
                 fewest_late = late_nodes.len();
             } else if Instant::now() >= deadline {
                 for (name, reason) in late_nodes {
-                    let problem = format!("is not ready after {} s ({reason})", READY_TIMEOUT.as_secs());
+                    let problem =
+                        format!("is not ready after {} s ({reason})", READY_TIMEOUT.as_secs());
                     on_failure(name, node_failure(FailureKind::Unavailable, name, problem))?;
                 }
                 return Ok(());
@@ -82,7 +97,9 @@ impl Launcher {
         let mut late_nodes = Vec::new();
         if !others.is_empty() {
             late_nodes = match timeout(REQUEST_TIMEOUT, client.admin().nodes()).await {
-                Ok(Ok(nodes)) => not_ready(&others, &nodes, |name| starts.get(&name).map(Instant::elapsed)),
+                Ok(Ok(nodes)) => {
+                    not_ready(&others, &nodes, |name| starts.get(&name).map(Instant::elapsed))
+                }
                 _ => others.iter().map(|name| (*name, NO_LEADER)).collect(),
             };
         }
@@ -122,7 +139,10 @@ fn not_ready(
             if node.is_some_and(|node| !node.votes) {
                 return Some("it is catching up and has no vote yet");
             }
-            node.map(|node| node.leads || is_recent(node.silent_ms) && node.silent_ms <= Some(METADATA_SILENCE_MS))
+            node.map(|node| {
+                node.leads
+                    || is_recent(node.silent_ms) && node.silent_ms <= Some(METADATA_SILENCE_MS)
+            })
         } else {
             let node = nodes.storage.iter().find(|node| node.address.node == name.id);
             node.map(|node| node.health == Health::Alive && is_recent(node.silent_ms))
@@ -146,7 +166,11 @@ mod tests {
     use dfs_core::wire::metadata::{MetadataNodeInfo, StorageNodeInfo};
 
     /// Returns `ready`, or the first node that is not ready and the reason.
-    fn readiness(metadata: Vec<MetadataNodeInfo>, storage: Vec<StorageNodeInfo>, age_ms: Option<u64>) -> String {
+    fn readiness(
+        metadata: Vec<MetadataNodeInfo>,
+        storage: Vec<StorageNodeInfo>,
+        age_ms: Option<u64>,
+    ) -> String {
         let names: Vec<NodeName> = Shape::new(3, 1).unwrap().names().collect();
         let nodes = ClusterNodes { gateways: Default::default(), metadata, storage };
         match not_ready(&names, &nodes, |_| age_ms.map(Duration::from_millis)).first() {
@@ -157,9 +181,16 @@ mod tests {
 
     #[test]
     fn a_cluster_is_ready_when_its_leader_hears_every_node() {
-        let members =
-            || vec![metadata_node(1, false, Some(90)), metadata_node(2, true, None), metadata_node(3, false, Some(90))];
-        let storage = |health, silent| vec![StorageNodeInfo { health, silent_ms: Some(silent), ..storage_node(1) }];
+        let members = || {
+            vec![
+                metadata_node(1, false, Some(90)),
+                metadata_node(2, true, None),
+                metadata_node(3, false, Some(90)),
+            ]
+        };
+        let storage = |health, silent| {
+            vec![StorageNodeInfo { health, silent_ms: Some(silent), ..storage_node(1) }]
+        };
         let node = |silent| storage(Health::Alive, silent);
 
         assert_eq!(readiness(members(), node(2_500), None), "ready");
@@ -171,18 +202,30 @@ mod tests {
         assert_eq!(readiness(members(), Vec::new(), None), "storage-1: it has not registered");
 
         let dead = storage(Health::Dead, 99_999);
-        assert_eq!(readiness(members(), dead, None), "storage-1: the leader receives no response from it");
+        assert_eq!(
+            readiness(members(), dead, None),
+            "storage-1: the leader receives no response from it"
+        );
 
         let mut quiet = members();
         quiet[2].silent_ms = Some(2_001);
-        assert_eq!(readiness(quiet, node(1), None), "metadata-3: the leader receives no response from it");
+        assert_eq!(
+            readiness(quiet, node(1), None),
+            "metadata-3: the leader receives no response from it"
+        );
 
         let mut replaced = members();
         replaced[2].votes = false;
-        assert_eq!(readiness(replaced, node(1), None), "metadata-3: it is catching up and has no vote yet");
+        assert_eq!(
+            readiness(replaced, node(1), None),
+            "metadata-3: it is catching up and has no vote yet"
+        );
 
         let mut leaderless = members();
         leaderless[1].leads = false;
-        assert_eq!(readiness(leaderless, node(1), None), "metadata-1: the metadata nodes have no leader");
+        assert_eq!(
+            readiness(leaderless, node(1), None),
+            "metadata-1: the metadata nodes have no leader"
+        );
     }
 }

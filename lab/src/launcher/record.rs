@@ -1,4 +1,5 @@
-//! The record of a local cluster: `cluster.toml`, with the ports of the nodes and the id of the cluster.
+//! The record of a local cluster: `cluster.toml`, with the ports of the nodes and the id of the
+//! cluster.
 
 use super::Shape;
 use dfs_client::failure::{Failure, FailureKind};
@@ -13,7 +14,8 @@ use std::path::Path;
 /// The format version of `cluster.toml`. Files with another version are refused.
 const FORMAT: u32 = 2;
 
-const HEADING: &str = "# A local cluster of dfs-cli. Written by `dfs-cli cluster up`; do not edit.\n";
+const HEADING: &str =
+    "# A local cluster of dfs-cli. Written by `dfs-cli cluster up`; do not edit.\n";
 
 /// The validated contents of `cluster.toml`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,14 +50,15 @@ impl ClusterRecord {
         };
 
         // Check the format first, because another format may have other fields.
-        let format = toml::from_str(&text).ok().and_then(|table: toml::Table| table.get("format")?.as_integer());
+        let format = toml::from_str(&text)
+            .ok()
+            .and_then(|table: toml::Table| table.get("format")?.as_integer());
         if let Some(format) = format
             && format != i64::from(FORMAT)
         {
             let message = format!("{} has the unknown format {format}", path.display());
-            return Err(
-                Failure::new(FailureKind::LocalFile, message).hint("use the version of dfs-cli that created it")
-            );
+            return Err(Failure::new(FailureKind::LocalFile, message)
+                .hint("use the version of dfs-cli that created it"));
         }
 
         ClusterRecord::parse(&text).map(Some).ok_or_else(|| {
@@ -76,9 +79,14 @@ impl ClusterRecord {
             ports.insert(name.parse().ok()?, port);
         }
 
-        let count = |role| u16::try_from(ports.keys().filter(|name| name.role == role).count()).ok();
+        let count =
+            |role| u16::try_from(ports.keys().filter(|name| name.role == role).count()).ok();
         let shape = Shape::new(count(Role::Metadata)?, count(Role::Storage)?).ok()?;
-        let shape = shape.with_gateways(count(Role::Gateway)?).ok()?.with_hosts(file.hosts.unwrap_or(1)).ok()?;
+        let shape = shape
+            .with_gateways(count(Role::Gateway)?)
+            .ok()?
+            .with_hosts(file.hosts.unwrap_or(1))
+            .ok()?;
         let cluster = file.cluster.map(|cluster| cluster.parse()).transpose().ok()?;
 
         // The nodes of each role must be numbered from 1 without gaps.
@@ -150,7 +158,9 @@ mod tests {
 
         record().write(&path).unwrap();
         let good = std::fs::read_to_string(&path).unwrap();
-        for bad in ["", "not toml", &good.replace("storage-2", "storage-3"), &good.replace("20001", "0")] {
+        for bad in
+            ["", "not toml", &good.replace("storage-2", "storage-3"), &good.replace("20001", "0")]
+        {
             assert!(read(bad).contains("is damaged"), "{bad}");
         }
     }

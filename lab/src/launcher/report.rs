@@ -35,6 +35,9 @@ impl LocalClusterReport {
             pid: node.pid,
             log: node.log.display().to_string(),
         };
-        LocalClusterReport { directory: directory.to_owned(), nodes: nodes.iter().map(node).collect() }
+        LocalClusterReport {
+            directory: directory.to_owned(),
+            nodes: nodes.iter().map(node).collect(),
+        }
     }
 }

@@ -51,7 +51,9 @@ impl Shape {
     ///
     /// Fails if a number is out of range, or if the number of metadata nodes is even.
     pub fn new(metadata: u16, storage: u16) -> Result<Shape, Failure> {
-        let usage_error = |message: String, hint: String| Err(Failure::new(FailureKind::Usage, message).hint(hint));
+        let usage_error = |message: String, hint: String| {
+            Err(Failure::new(FailureKind::Usage, message).hint(hint))
+        };
         match (metadata, storage) {
             (0, _) => usage_error(
                 "a cluster needs a metadata node".to_owned(),
@@ -65,7 +67,10 @@ impl Shape {
                 format!("{even} metadata nodes survive no more failures than {}", even - 1),
                 format!("use -m {} or -m {}", even - 1, even + 1),
             ),
-            (_, 0) => usage_error("a cluster needs a storage node".to_owned(), "use -s 1 or more".to_owned()),
+            (_, 0) => usage_error(
+                "a cluster needs a storage node".to_owned(),
+                "use -s 1 or more".to_owned(),
+            ),
             (_, many) if many > STORAGE_NODES_MAX => usage_error(
                 format!("{many} storage nodes are too many for one machine"),
                 format!("use at most -s {STORAGE_NODES_MAX}"),
@@ -91,8 +96,11 @@ impl Shape {
         if (1..=self.storage).contains(&hosts) {
             return Ok(Shape { hosts, ..self });
         }
-        Err(Failure::new(FailureKind::Usage, format_args!("{} storage nodes cannot be on {hosts} hosts", self.storage))
-            .hint("give each host a storage node, as in --hosts 4 -s 8"))
+        Err(Failure::new(
+            FailureKind::Usage,
+            format_args!("{} storage nodes cannot be on {hosts} hosts", self.storage),
+        )
+        .hint("give each host a storage node, as in --hosts 4 -s 8"))
     }
 
     /// Returns the number of hosts.
@@ -102,7 +110,8 @@ impl Shape {
 
     /// Returns the number of a node's host, counting from 1.
     ///
-    /// Metadata nodes are spread round-robin, and storage nodes in consecutive blocks. All gateways run on the first host.
+    /// Metadata nodes are spread round-robin, and storage nodes in consecutive blocks. All gateways
+    /// run on the first host.
     pub fn host_of(self, node: NodeName) -> u16 {
         let index = node.id.0 - 1;
         let hosts = u64::from(self.hosts);
@@ -143,7 +152,10 @@ impl Shape {
     pub fn names(self) -> impl Iterator<Item = NodeName> {
         let ids = |count: u16| (1..=u64::from(count)).map(NodeId);
         let gateways = ids(self.gateways).map(|id| NodeName { role: Role::Gateway, id });
-        ids(self.metadata).map(NodeName::metadata).chain(ids(self.storage).map(NodeName::storage)).chain(gateways)
+        ids(self.metadata)
+            .map(NodeName::metadata)
+            .chain(ids(self.storage).map(NodeName::storage))
+            .chain(gateways)
     }
 
     /// Returns the replication factor: three, or the number of storage nodes if that is less.
@@ -197,7 +209,8 @@ mod tests {
 
     #[test]
     fn a_shape_names_its_nodes_and_its_copies() {
-        let names: Vec<String> = Shape::new(1, 2).unwrap().names().map(|name| name.to_string()).collect();
+        let names: Vec<String> =
+            Shape::new(1, 2).unwrap().names().map(|name| name.to_string()).collect();
         assert_eq!(names, ["metadata-1", "storage-1", "storage-2"]);
 
         let last = Shape::default().names().last().unwrap();

@@ -24,7 +24,9 @@ impl Launcher {
     pub async fn kill(&self, name: NodeName) -> Result<(), Failure> {
         self.record_with(name)?;
         let process = self.running(name).ok_or_else(|| not_running(name))?;
-        self.signal(vec![(name, process)], Signal::KILL, KILL_TIMEOUT).await.and_then(check_all_exited)
+        self.signal(vec![(name, process)], Signal::KILL, KILL_TIMEOUT)
+            .await
+            .and_then(check_all_exited)
     }
 
     /// Shuts a node down with SIGTERM. Fails if it is not running or does not exit in time.
@@ -37,7 +39,9 @@ impl Launcher {
 
     /// Sends SIGTERM to a node, and waits for it to exit. Does not lock the directory.
     pub(super) async fn terminate(&self, name: NodeName, process: Process) -> Result<(), Failure> {
-        self.signal(vec![(name, process)], Signal::TERM, STOP_TIMEOUT).await.and_then(check_all_exited)
+        self.signal(vec![(name, process)], Signal::TERM, STOP_TIMEOUT)
+            .await
+            .and_then(check_all_exited)
     }
 
     /// Shuts all nodes down, and kills any node that takes too long.
@@ -67,7 +71,8 @@ impl Launcher {
         self.stop_or_kill(processes).await?;
 
         // Kill the services, one per iteration, until none is left.
-        let kill_one_service = || self.running_services().iter().any(|service| service.signal(Signal::KILL).is_ok());
+        let kill_one_service =
+            || self.running_services().iter().any(|service| service.signal(Signal::KILL).is_ok());
         let deadline = Instant::now() + KILL_TIMEOUT;
         while Instant::now() < deadline && kill_one_service() {
             sleep(POLL_INTERVAL).await;
@@ -89,15 +94,23 @@ impl Launcher {
             let _ = std::fs::remove_file(self.layout.node(*name).join(local::START));
         }
 
-        let processes = names.into_iter().filter_map(|name| Some((name, self.running(name)?))).collect();
+        let processes =
+            names.into_iter().filter_map(|name| Some((name, self.running(name)?))).collect();
         self.stop_or_kill(processes).await
     }
 
     /// Returns the running services of all machines.
     fn running_services(&self) -> Vec<Process> {
-        let hosts = std::fs::read_dir(self.layout.hosts()).into_iter().flatten().flatten().map(|host| host.path());
+        let hosts = std::fs::read_dir(self.layout.hosts())
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|host| host.path());
         // A cluster from release 0.1.0 uses `certs/` as its machine directory.
-        hosts.chain([self.layout.certificates()]).filter_map(|host| self.process(&host.join(local::PID))).collect()
+        hosts
+            .chain([self.layout.certificates()])
+            .filter_map(|host| self.process(&host.join(local::PID)))
+            .collect()
     }
 
     /// Kills all running nodes with SIGKILL.
@@ -126,7 +139,12 @@ impl Launcher {
 
     /// Returns the processes of all running nodes.
     fn processes(&self) -> Result<Processes, Failure> {
-        Ok(self.record()?.shape.names().filter_map(|name| Some((name, self.running(name)?))).collect())
+        Ok(self
+            .record()?
+            .shape
+            .names()
+            .filter_map(|name| Some((name, self.running(name)?)))
+            .collect())
     }
 
     /// Sends SIGTERM to processes, and then SIGKILL to any that do not exit in time.
@@ -138,10 +156,18 @@ impl Launcher {
     /// Sends a signal to processes, waits until they exit, and removes their pid files.
     ///
     /// Returns the processes that are still running after `timeout`.
-    async fn signal(&self, mut processes: Processes, signal: Signal, timeout: Duration) -> Result<Processes, Failure> {
+    async fn signal(
+        &self,
+        mut processes: Processes,
+        signal: Signal,
+        timeout: Duration,
+    ) -> Result<Processes, Failure> {
         for (name, process) in &processes {
             let failed = |cause| {
-                Failure::new(FailureKind::Other, format_args!("cannot send a signal to {name}: {}", plain(&cause)))
+                Failure::new(
+                    FailureKind::Other,
+                    format_args!("cannot send a signal to {name}: {}", plain(&cause)),
+                )
             };
             // Also send SIGCONT, because a suspended process cannot shut down.
             process.signal(signal).and_then(|_| process.signal(Signal::CONT)).map_err(failed)?;
@@ -171,14 +197,21 @@ impl Launcher {
     fn remove_directory(&self) -> Result<(), Failure> {
         let root = self.layout.root();
         let check = |path: &Path, result: io::Result<()>| match result {
-            Err(cause) if cause.kind() != io::ErrorKind::NotFound => Err(Failure::local_file("remove", path, &cause)),
+            Err(cause) if cause.kind() != io::ErrorKind::NotFound => {
+                Err(Failure::local_file("remove", path, &cause))
+            }
             _ => Ok(()),
         };
 
         for directory in [root.join("nodes"), self.layout.hosts(), self.layout.certificates()] {
             check(&directory, std::fs::remove_dir_all(&directory))?;
         }
-        for file in [self.layout.access_key(), self.layout.client(), self.layout.record(), self.layout.lock()] {
+        for file in [
+            self.layout.access_key(),
+            self.layout.client(),
+            self.layout.record(),
+            self.layout.lock(),
+        ] {
             check(&file, std::fs::remove_file(&file))?;
         }
 
@@ -199,7 +232,9 @@ pub(super) fn not_running(name: NodeName) -> Failure {
 fn check_all_exited(survivors: Processes) -> Result<(), Failure> {
     match survivors.first() {
         None => Ok(()),
-        Some((name, _)) => Err(Failure::new(FailureKind::Other, format_args!("{name} did not stop in time"))
-            .hint(format_args!("kill it with `dfs-cli cluster kill {name}`"))),
+        Some((name, _)) => {
+            Err(Failure::new(FailureKind::Other, format_args!("{name} did not stop in time"))
+                .hint(format_args!("kill it with `dfs-cli cluster kill {name}`")))
+        }
     }
 }

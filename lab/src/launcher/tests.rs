@@ -10,11 +10,15 @@ fn launcher(world: &World, directory: &Path) -> Launcher {
 /// Creates a cluster, and starts a `sleep` process in place of its first node.
 fn start_one(launcher: &Launcher) -> NodeName {
     launcher.layout.create().unwrap();
-    let name = launcher.create_record(Shape::new(1, 1).unwrap()).unwrap().shape.names().next().unwrap();
+    let name =
+        launcher.create_record(Shape::new(1, 1).unwrap()).unwrap().shape.names().next().unwrap();
     std::fs::create_dir_all(launcher.layout.node(name)).unwrap();
 
     let mut command = Command::new("sh");
-    let child = dfs_machine::local::spawn(command.args(["-c", "exec sleep 600"]), &launcher.layout.node(name));
+    let child = dfs_machine::local::spawn(
+        command.args(["-c", "exec sleep 600"]),
+        &launcher.layout.node(name),
+    );
     launcher.services.lock().push(child.unwrap());
     name
 }
@@ -39,11 +43,15 @@ async fn a_node_is_killed_and_its_pid_forgotten() {
     assert_eq!(launcher.failure_of(name), None);
 
     let failure = launcher.kill(name).await.unwrap_err();
-    assert!(failure.kind == FailureKind::NotFound && failure.message.contains("is not running"), "{failure}");
+    assert!(
+        failure.kind == FailureKind::NotFound && failure.message.contains("is not running"),
+        "{failure}"
+    );
 
     let failure = launcher.kill("storage-9".parse().unwrap()).await.unwrap_err();
     assert!(
-        failure.kind == FailureKind::NotFound && failure.message.contains("there is no node storage-9"),
+        failure.kind == FailureKind::NotFound
+            && failure.message.contains("there is no node storage-9"),
         "{failure}"
     );
 }
@@ -96,7 +104,8 @@ async fn a_directory_with_something_else_in_it_is_left_alone() {
     launcher.record().unwrap_err();
     std::fs::remove_file(launcher.layout.lock()).unwrap();
     let shape = Shape::new(1, 1).unwrap();
-    let record = ClusterRecord { shape, ports: shape.names().zip(20_001..).collect(), cluster: None };
+    let record =
+        ClusterRecord { shape, ports: shape.names().zip(20_001..).collect(), cluster: None };
     record.write(&launcher.layout.record()).unwrap();
 
     launcher.purge().await.unwrap();

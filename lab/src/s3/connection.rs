@@ -60,7 +60,10 @@ impl Response {
             503 => FailureKind::Unavailable,
             _ => FailureKind::Other,
         };
-        Err(Failure::new(kind, format_args!("the gateway responded with {} {code}: {message}", self.status)))
+        Err(Failure::new(
+            kind,
+            format_args!("the gateway responded with {} {code}: {message}", self.status),
+        ))
     }
 }
 
@@ -81,21 +84,40 @@ impl Connection {
 
     /// Sends a request and reads the response.
     ///
-    /// Fails with [`FailureKind::Unavailable`] if the connection fails, or if the gateway asks for a retry.
+    /// Fails with [`FailureKind::Unavailable`] if the connection fails, or if the gateway asks for
+    /// a retry.
     pub async fn send(&mut self, request: Request, body: &[u8]) -> Result<Response, Failure> {
         self.exchange(request, body, None).await
     }
 
     /// Like [`Connection::send`], but streams the body of a successful response to `receive`.
-    pub async fn fetch(&mut self, request: Request, mut receive: impl FnMut(&[u8])) -> Result<(), Failure> {
+    pub async fn fetch(
+        &mut self,
+        request: Request,
+        mut receive: impl FnMut(&[u8]),
+    ) -> Result<(), Failure> {
         self.exchange(request, &[], Some(&mut receive)).await.map(drop)
     }
 
     /// Signs and sends a request, and turns an error response into a failure.
-    async fn exchange(&mut self, request: Request, body: &[u8], receive: Receiver<'_>) -> Result<Response, Failure> {
-        let head = request.head(&self.endpoint, &self.credentials, self.world.wall_clock.now(), body.len());
+    async fn exchange(
+        &mut self,
+        request: Request,
+        body: &[u8],
+        receive: Receiver<'_>,
+    ) -> Result<Response, Failure> {
+        let head = request.head(
+            &self.endpoint,
+            &self.credentials,
+            self.world.wall_clock.now(),
+            body.len(),
+        );
         let response = self.transfer(head.as_bytes(), body, receive).await.map_err(|cause| {
-            let message = format!("the request to the gateway at {} failed: {}", self.endpoint, plain(&cause));
+            let message = format!(
+                "the request to the gateway at {} failed: {}",
+                self.endpoint,
+                plain(&cause)
+            );
             Failure::new(FailureKind::Unavailable, message)
                 .hint("see `dfs-cli cluster status` and `dfs-cli cluster logs`")
         });
@@ -103,7 +125,12 @@ impl Connection {
     }
 
     /// Writes a request and reads its response. Connects first, if necessary.
-    async fn transfer(&mut self, head: &[u8], body: &[u8], receive: Receiver<'_>) -> io::Result<Response> {
+    async fn transfer(
+        &mut self,
+        head: &[u8],
+        body: &[u8],
+        receive: Receiver<'_>,
+    ) -> io::Result<Response> {
         let (mut reader, mut writer) = match self.stream.take() {
             Some(stream) => stream,
             None => {
@@ -114,7 +141,8 @@ impl Connection {
             }
         };
 
-        // Read while writing, and ignore write errors. A gateway can refuse a request before it has read the body, and its response explains more than the failed write does.
+        // Read while writing, and ignore write errors. A gateway can refuse a request before it has
+        // read the body, and its response explains more than the failed write does.
         let write = async {
             let _ = writer.write_all_buf(&mut bytes::Buf::chain(head, body)).await;
             std::future::pending().await
@@ -157,13 +185,16 @@ fn invalid() -> io::Error {
 async fn read_line(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<String> {
     let mut line = String::new();
     reader.take(LINE_BYTES_MAX).read_line(&mut line).await?;
-    line.strip_suffix("\r\n").map(str::to_ascii_lowercase).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+    line.strip_suffix("\r\n")
+        .map(str::to_ascii_lowercase)
+        .ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }
 
 /// Reads the status line and the headers of a response.
 async fn read_head(reader: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Head> {
     let status_line = read_line(reader).await?;
-    let status = status_line.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or_else(invalid)?;
+    let status =
+        status_line.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or_else(invalid)?;
 
     let mut head = Head { status, length: 0, is_chunked: false, closes: false };
     while let Some((name, value)) = read_line(reader).await?.split_once(':') {
@@ -236,7 +267,8 @@ mod tests {
     async fn a_response_is_read_to_its_end_and_one_that_is_cut_off_is_an_error() {
         for response in [
             "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabcnext",
-            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n2\r\nbc\r\n0\r\nx: y\r\n\r\nnext",
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n2\r\nbc\r\n0\r\nx: \
+             y\r\n\r\nnext",
         ] {
             assert_eq!(read(response.as_bytes()).await.unwrap(), (b"abc".to_vec(), &b"next"[..]));
             for length in 0..response.len() - "next".len() {

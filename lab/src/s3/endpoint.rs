@@ -12,7 +12,10 @@ pub struct Endpoint {
 
 /// Error: a text is not the URL of a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the URL of a gateway looks like https://s3.example.org or http://127.0.0.1:9000, and has no path")]
+#[error(
+    "the URL of a gateway looks like https://s3.example.org or http://127.0.0.1:9000, and has no \
+     path"
+)]
 pub struct InvalidEndpoint;
 
 impl Endpoint {
@@ -66,7 +69,9 @@ mod tests {
         let shown = |text: &str| text.parse::<Endpoint>().map(|endpoint| endpoint.to_string());
         assert_eq!(shown("https://S3.example.org:443/").unwrap(), "https://s3.example.org");
         assert_eq!(shown("http://[::1]:443").unwrap(), "http://[::1]:443");
-        for text in ["s3.example.org", "ftp://a", "http://", "http://a/b", "http://user@a", "http://a?b"] {
+        for text in
+            ["s3.example.org", "ftp://a", "http://", "http://a/b", "http://user@a", "http://a?b"]
+        {
             assert_eq!(shown(text), Err(InvalidEndpoint), "{text}");
         }
     }

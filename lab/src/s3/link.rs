@@ -7,7 +7,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The lifetimes that Signature Version 4 allows for a presigned URL.
-const VALIDITY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(7 * 24 * 3600);
+const VALIDITY: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(7 * 24 * 3600);
 
 /// Parses `BUCKET/KEY` or `s3://BUCKET/KEY`, and returns the first form.
 ///

@@ -1,4 +1,5 @@
-//! Signs requests with AWS Signature Version 4, in a header or in the URL. The body is never signed.
+//! Signs requests with AWS Signature Version 4, in a header or in the URL. The body is never
+//! signed.
 
 use super::{Credentials, Endpoint, REGION};
 use dfs_client::report::moment::utc;
@@ -26,7 +27,12 @@ impl Request {
     /// Creates a request for `BUCKET` or `BUCKET/KEY`.
     pub fn new(method: &'static str, path: &str) -> Request {
         let components: Vec<String> = path.split('/').map(encode).collect();
-        Request { method, path: format!("/{}", components.join("/")), query: BTreeMap::new(), headers: BTreeMap::new() }
+        Request {
+            method,
+            path: format!("/{}", components.join("/")),
+            query: BTreeMap::new(),
+            headers: BTreeMap::new(),
+        }
     }
 
     /// Adds a parameter to the query.
@@ -42,7 +48,13 @@ impl Request {
     }
 
     /// Signs the request, and returns its HTTP head for a body of `length` bytes.
-    pub(super) fn head(self, endpoint: &Endpoint, credentials: &Credentials, now: WallTime, length: usize) -> String {
+    pub(super) fn head(
+        self,
+        endpoint: &Endpoint,
+        credentials: &Credentials,
+        now: WallTime,
+        length: usize,
+    ) -> String {
         let scope = Scope::new(REGION, now);
         let request = self
             .header("host", endpoint.host())
@@ -55,8 +67,9 @@ impl Request {
         let id = &credentials.id;
         let separator = if query.is_empty() { "" } else { "?" };
         format!(
-            "{} {}{separator}{query} HTTP/1.1\r\n{}content-length:{length}\r\n\
-             authorization:{ALGORITHM} Credential={id}/{}, SignedHeaders={names}, Signature={signature}\r\n\r\n",
+            "{} {}{separator}{query} \
+             HTTP/1.1\r\n{}content-length:{length}\r\nauthorization:{ALGORITHM} \
+             Credential={id}/{}, SignedHeaders={names}, Signature={signature}\r\n\r\n",
             request.method,
             request.path,
             request.header_lines("\r\n"),
@@ -65,7 +78,11 @@ impl Request {
     }
 
     fn query_text(&self) -> String {
-        self.query.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")
+        self.query
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect::<Vec<_>>()
+            .join("&")
     }
 
     fn header_names(&self) -> String {
@@ -81,7 +98,8 @@ impl Request {
         let query = self.query_text();
         let headers = self.header_lines("\n");
         let names = self.header_names();
-        let canonical_request = [self.method, &self.path, &query, &headers, &names, UNSIGNED].join("\n");
+        let canonical_request =
+            [self.method, &self.path, &query, &headers, &names, UNSIGNED].join("\n");
 
         let hash = hex(digest::digest(&digest::SHA256, canonical_request.as_bytes()).as_ref());
         let string_to_sign = [ALGORITHM, &scope.time, &scope.path, &hash].join("\n");
@@ -156,7 +174,8 @@ mod tests {
 
     #[test]
     fn a_presigned_url_has_the_signature_that_botocore_computes() {
-        let credentials = Credentials { id: "KEY".parse().unwrap(), secret: "a/secret+1".parse().unwrap() };
+        let credentials =
+            Credentials { id: "KEY".parse().unwrap(), secret: "a/secret+1".parse().unwrap() };
         let request = Request::new("GET", "photos/a b+ä~/c");
         let endpoint = Endpoint::loopback(9000);
         let now = WallTime(1_795_336_565_123);
@@ -164,6 +183,9 @@ mod tests {
 
         let url = presign(request, &endpoint, REGION, &credentials, now, valid);
         assert!(url.starts_with("http://127.0.0.1:9000/photos/a%20b%2B%C3%A4~/c?"), "{url}");
-        assert!(url.ends_with("=50205646ef983642a0cf5b0ca411b53f7e16a1d613ed381e6628096b9b3bc824"), "{url}");
+        assert!(
+            url.ends_with("=50205646ef983642a0cf5b0ca411b53f7e16a1d613ed381e6628096b9b3bc824"),
+            "{url}"
+        );
     }
 }

@@ -36,7 +36,11 @@ const IPV4_HEADERS_BYTES: usize = 28;
 const IPV6_HEADERS_BYTES: usize = 48;
 
 /// Checks the service, the disks, the keys and the network of a machine that has joined.
-pub async fn check_machine(world: &World, directory: &MachineDirectory, findings: &mut Vec<Finding>) {
+pub async fn check_machine(
+    world: &World,
+    directory: &MachineDirectory,
+    findings: &mut Vec<Finding>,
+) {
     let file = match directory.read() {
         Ok(file) => file,
         Err(failure) => return findings.push(Finding::failure("service", failure)),
@@ -50,19 +54,32 @@ pub async fn check_machine(world: &World, directory: &MachineDirectory, findings
 
     let has_moved = network::listen_address(world, file.listen) != file.listen;
     if has_moved {
-        let text = format!("this machine no longer has {}, but {}", file.address, network::own_addresses());
-        let new_address = network::other_source(&file).await.or(network::own_address(None).await.ok());
+        let text = format!(
+            "this machine no longer has {}, but {}",
+            file.address,
+            network::own_addresses()
+        );
+        let new_address =
+            network::other_source(&file).await.or(network::own_address(None).await.ok());
         let new_address = new_address.map_or("ADDRESS".to_owned(), |address| address.to_string());
-        findings.push(Finding::problem("address", text, format_args!("dfs-cli set-address {new_address}")));
+        findings.push(Finding::problem(
+            "address",
+            text,
+            format_args!("dfs-cli set-address {new_address}"),
+        ));
     }
 
     let check_disk = async |node| {
         let data = directory.data_of(node)?;
-        Some(disk::check(&data, Some(file.label_of(node)), file.reserve(), Some(directory.root())).await)
+        Some(
+            disk::check(&data, Some(file.label_of(node)), file.reserve(), Some(directory.root()))
+                .await,
+        )
     };
     findings.extend(join_all(file.nodes.iter().map(check_disk)).await.into_iter().flatten());
 
-    // Skip the network checks if the address has changed: they would all fail, and report a wrong cause.
+    // Skip the network checks if the address has changed: they would all fail, and report a wrong
+    // cause.
     if has_moved {
         return;
     }
@@ -76,8 +93,14 @@ pub async fn check_machine(world: &World, directory: &MachineDirectory, findings
     let identities = stems.map(|stem| directory.identity(stem)).collect::<Result<Vec<_>, _>>();
     match identities.and_then(|identities| Ok((identities, directory.client(world, &file)?))) {
         Ok((identities, client)) => {
-            if let Some(first_to_expire) = identities.iter().min_by_key(|identity| identity.expires()) {
-                findings.push(check_certificate(world, first_to_expire, "dfs-cli certs renew --recovery-key FILE"));
+            if let Some(first_to_expire) =
+                identities.iter().min_by_key(|identity| identity.expires())
+            {
+                findings.push(check_certificate(
+                    world,
+                    first_to_expire,
+                    "dfs-cli certs renew --recovery-key FILE",
+                ));
             }
             check_connection(world, &client, Some(&file), findings).await;
         }
@@ -87,7 +110,8 @@ pub async fn check_machine(world: &World, directory: &MachineDirectory, findings
 
 /// Checks a user's certificate and connection to the cluster.
 ///
-/// `is_chosen` is true if the user named the cluster explicitly. Only then is a missing client file a problem.
+/// `is_chosen` is true if the user named the cluster explicitly. Only then is a missing client file
+/// a problem.
 pub async fn check_client(
     world: &World,
     client: Result<Client, Failure>,
@@ -103,10 +127,15 @@ pub async fn check_client(
             ));
             check_connection(world, &client, None, findings).await;
         }
-        Err(failure) if failure.kind == FailureKind::NotFound && !is_chosen => findings.push(Finding::ok(
-            "cluster",
-            format_args!("this user is in none; a machine needs UDP {PORT_DEFAULT} and one more port for each disk"),
-        )),
+        Err(failure) if failure.kind == FailureKind::NotFound && !is_chosen => {
+            findings.push(Finding::ok(
+                "cluster",
+                format_args!(
+                    "this user is in none; a machine needs UDP {PORT_DEFAULT} and one more port \
+                     for each disk"
+                ),
+            ))
+        }
         Err(failure) => findings.push(Finding::failure("cluster", failure)),
     }
 }
@@ -122,9 +151,11 @@ fn check_certificate(world: &World, identity: &Identity, fix: &str) -> Finding {
             format_args!("that of {owner} expired at {expiry} UTC"),
             format_args!("check the clock; then {fix}"),
         ),
-        remaining_ms if remaining_ms < whole_milliseconds(EXPIRY_WARNING) => {
-            Finding::warning("certificate", format_args!("that of {owner} expires at {expiry} UTC"), fix)
-        }
+        remaining_ms if remaining_ms < whole_milliseconds(EXPIRY_WARNING) => Finding::warning(
+            "certificate",
+            format_args!("that of {owner} expires at {expiry} UTC"),
+            fix,
+        ),
         _ => Finding::ok("certificate", format_args!("valid until {expiry} UTC")),
     }
 }
@@ -132,22 +163,37 @@ fn check_certificate(world: &World, identity: &Identity, fix: &str) -> Finding {
 /// Checks the leader, the nodes, the ports in both directions, the MTU and the clock.
 ///
 /// `machine` is `None` when checking a user's client, which has no nodes or ports of its own.
-async fn check_connection(world: &World, client: &Client, machine: Option<&MachineFile>, findings: &mut Vec<Finding>) {
-    let ports_advice =
-        machine.map(|file| format!("; this machine needs {}", network::ports_to_open(file))).unwrap_or_default();
-    let address_advice =
-        machine.map_or("", |_| "; if they have other addresses now, run `dfs-cli set-address --metadata ADDRESS`");
+async fn check_connection(
+    world: &World,
+    client: &Client,
+    machine: Option<&MachineFile>,
+    findings: &mut Vec<Finding>,
+) {
+    let ports_advice = machine
+        .map(|file| format!("; this machine needs {}", network::ports_to_open(file)))
+        .unwrap_or_default();
+    let address_advice = machine.map_or(
+        "",
+        |_| "; if they have other addresses now, run `dfs-cli set-address --metadata ADDRESS`",
+    );
 
     let leadership = match client.admin().who_leads().await {
         Ok(leadership) => leadership,
         Err(ClientError::Refused(Refusal::Revoked)) if machine.is_some() => {
-            return findings.push(Finding::problem("cluster", "it has revoked host.key", REPLACE_KEYS));
+            return findings.push(Finding::problem(
+                "cluster",
+                "it has revoked host.key",
+                REPLACE_KEYS,
+            ));
         }
         Err(error @ ClientError::Refused(Refusal::Revoked)) => {
             return findings.push(Finding::failure("cluster", error.into()));
         }
         Err(error) => {
-            let fix = format!("start the metadata nodes, and let UDP through to them{ports_advice}{address_advice}");
+            let fix = format!(
+                "start the metadata nodes, and let UDP through to \
+                 them{ports_advice}{address_advice}"
+            );
             return findings.push(Finding::problem("cluster", Failure::from(error).message, fix));
         }
     };
@@ -162,15 +208,20 @@ async fn check_connection(world: &World, client: &Client, machine: Option<&Machi
         ));
         return findings.push(check_outbound_ports(client, &nodes).await);
     };
-    findings
-        .push(Finding::ok("cluster", format_args!("{} leads at {}", NodeName::metadata(leader.node), leader.address)));
+    findings.push(Finding::ok(
+        "cluster",
+        format_args!("{} leads at {}", NodeName::metadata(leader.node), leader.address),
+    ));
 
     let listing = client.admin().nodes().await;
-    let live_nodes =
-        listing.iter().flat_map(|cluster_nodes| &cluster_nodes.storage).filter(|node| node.health == Health::Alive);
+    let live_nodes = listing
+        .iter()
+        .flat_map(|cluster_nodes| &cluster_nodes.storage)
+        .filter(|node| node.health == Health::Alive);
     nodes.extend(live_nodes.map(|node| (Role::Storage, node.address)));
     if let (Some(file), Ok(cluster_nodes)) = (machine, &listing) {
-        let address_conflicts = file.nodes.iter().filter_map(|node| original::check(file, node, cluster_nodes).err());
+        let address_conflicts =
+            file.nodes.iter().filter_map(|node| original::check(file, node, cluster_nodes).err());
         findings.extend(address_conflicts.map(|failure| Finding::failure("nodes", failure)));
     }
     let own_names = machine.iter().flat_map(|file| &file.nodes).map(|node| node.name);
@@ -182,9 +233,12 @@ async fn check_connection(world: &World, client: &Client, machine: Option<&Machi
         findings.push(check_inbound_ports(world, client, file).await);
     }
 
-    // Measure the MTU to another machine if possible, because packets to this one never cross the network.
-    let is_remote = |node: &NodeAddress| machine.is_none_or(|file| node.address.ip() != file.address);
-    let (role, peer) = nodes.iter().copied().find(|(_, node)| is_remote(node)).unwrap_or((Role::Metadata, leader));
+    // Measure the MTU to another machine if possible, because packets to this one never cross the
+    // network.
+    let is_remote =
+        |node: &NodeAddress| machine.is_none_or(|file| node.address.ip() != file.address);
+    let (role, peer) =
+        nodes.iter().copied().find(|(_, node)| is_remote(node)).unwrap_or((Role::Metadata, leader));
     findings.push(check_mtu(world, client, role, peer.address).await);
 
     findings.push(check_clock(world, client).await);
@@ -199,14 +253,21 @@ async fn check_outbound_ports(client: &Client, nodes: &[(Role, NodeAddress)]) ->
         is_silent.then_some((NodeName { role, id: node }, address))
     };
     let outcomes: Vec<_> = stream::iter(nodes).map(call).buffered(CALLS_AT_ONCE).collect().await;
-    let (silent_nodes, addresses): (Vec<NodeName>, Vec<SocketAddr>) = outcomes.into_iter().flatten().unzip();
+    let (silent_nodes, addresses): (Vec<NodeName>, Vec<SocketAddr>) =
+        outcomes.into_iter().flatten().unzip();
 
     match addresses.first() {
-        None => Finding::ok("ports out", format_args!("all {} nodes that were tried respond", nodes.len())),
+        None => Finding::ok(
+            "ports out",
+            format_args!("all {} nodes that were tried respond", nodes.len()),
+        ),
         Some(first) => Finding::problem(
             "ports out",
             format_args!("no response from {}", names(&silent_nodes)),
-            format_args!("start them if they are down; otherwise let UDP through to them, such as to {first}"),
+            format_args!(
+                "start them if they are down; otherwise let UDP through to them, such as to \
+                 {first}"
+            ),
         ),
     }
 }
@@ -218,17 +279,25 @@ async fn check_inbound_ports(world: &World, client: &Client, file: &MachineFile)
     let required_ports = network::ports_to_open(file);
 
     match network::closed_ports(world, client, file, &ports).await {
-        Ok(closed_ports) if closed_ports.is_empty() => {
-            Finding::ok("ports in", format_args!("the leader reaches all UDP ports; keep {required_ports} open"))
-        }
+        Ok(closed_ports) if closed_ports.is_empty() => Finding::ok(
+            "ports in",
+            format_args!("the leader reaches all UDP ports; keep {required_ports} open"),
+        ),
         Ok(_) if let Some(source) = network::other_source(file).await => Finding::problem(
             "address",
-            format_args!("the leader cannot reach {}; this machine reaches it from {source}", file.address),
+            format_args!(
+                "the leader cannot reach {}; this machine reaches it from {source}",
+                file.address
+            ),
             format_args!("dfs-cli set-address {source}"),
         ),
         Ok(closed_ports) => Finding::problem(
             "ports in",
-            format_args!("the leader cannot reach UDP {} at {}", network::port_list(closed_ports), file.address),
+            format_args!(
+                "the leader cannot reach UDP {} at {}",
+                network::port_list(closed_ports),
+                file.address
+            ),
             format_args!("open {required_ports} in the firewall"),
         ),
         Err(failure) => Finding::failure("ports in", failure),
@@ -253,16 +322,19 @@ async fn check_mtu(world: &World, client: &Client, role: Role, address: SocketAd
         return Finding::problem("mtu", text, "raise it: ip link set DEVICE mtu 1500");
     }
 
-    let expected_payload = u16::try_from(payload - PAYLOAD_SLACK).expect("it is below the default payload");
+    let expected_payload =
+        u16::try_from(payload - PAYLOAD_SLACK).expect("it is below the default payload");
     match client.admin().path_mtu(address, role, expected_payload).await {
         Err(error) => unknown(error.to_string()),
-        Ok(measured_payload) if measured_payload >= expected_payload => {
-            Finding::ok("mtu", format_args!("the route to {peer} has an MTU of {route_mtu}, and large packets arrive"))
-        }
+        Ok(measured_payload) if measured_payload >= expected_payload => Finding::ok(
+            "mtu",
+            format_args!("the route to {peer} has an MTU of {route_mtu}, and large packets arrive"),
+        ),
         Ok(measured_payload) => Finding::warning(
             "mtu",
             format_args!(
-                "the route to {peer} has an MTU of {route_mtu}, but only packets of {} bytes were seen to arrive",
+                "the route to {peer} has an MTU of {route_mtu}, but only packets of {} bytes were \
+                 seen to arrive",
                 usize::from(measured_payload) + headers
             ),
             "give all machines, switches and tunnels on the way the same MTU",
@@ -278,7 +350,8 @@ async fn check_clock(world: &World, client: &Client) -> Finding {
         Err(error) => return Finding::failure("clock", error.into()),
     };
 
-    // The leader read its clock between the request and the reply, so count only the distance from that interval.
+    // The leader read its clock between the request and the reply, so count only the distance from
+    // that interval.
     let ahead_ms = request_time.saturating_sub(leader_time);
     let behind_ms = leader_time.saturating_sub(world.wall_clock.now().0);
     let difference_ms = ahead_ms.max(behind_ms);

@@ -19,7 +19,8 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks a node's data directory, which should have `label`.
 ///
-/// Without a label, checks whether the directory suits a new storage node. `machine` is the machine's directory, if there is one.
+/// Without a label, checks whether the directory suits a new storage node. `machine` is the
+/// machine's directory, if there is one.
 pub async fn check(
     path: &Path,
     label: Option<DiskLabel>,
@@ -42,12 +43,16 @@ pub async fn check(
 
             return match space.check(path, reserve) {
                 Err(failure) => Finding::failure("disk", failure),
-                Ok(Some(warning)) => Finding::warning("disk", warning, "add a disk; `dfs-cli df` shows the space"),
-                Ok(None) if mount_point::is_system_disk(&crate::system::Linux, device, machine) => Finding::warning(
-                    "disk",
-                    mount_point::warning(path),
-                    "check that its disk is mounted; give each storage node a disk of its own",
-                ),
+                Ok(Some(warning)) => {
+                    Finding::warning("disk", warning, "add a disk; `dfs-cli df` shows the space")
+                }
+                Ok(None) if mount_point::is_system_disk(&crate::system::Linux, device, machine) => {
+                    Finding::warning(
+                        "disk",
+                        mount_point::warning(path),
+                        "check that its disk is mounted; give each storage node a disk of its own",
+                    )
+                }
                 Ok(None) => check_sync_time(path, sync_time),
             };
         }
@@ -55,11 +60,15 @@ pub async fn check(
             format!("{path_text} does not have the data of its node"),
             format!("mount its disk; if that is lost, {replace_advice}"),
         ),
-        DiskCondition::OfOtherNode(other) => (format!("{path_text} has the disk of {other}"), MOUNT_ADVICE.to_owned()),
+        DiskCondition::OfOtherNode(other) => {
+            (format!("{path_text} has the disk of {other}"), MOUNT_ADVICE.to_owned())
+        }
         DiskCondition::Fails(cause) | DiskCondition::Refuses(cause) => {
             (format!("cannot use {path_text}: {cause}"), repair_advice)
         }
-        DiskCondition::Silent => (format!("{path_text} has not responded for {}", span(DISK_TIMEOUT)), repair_advice),
+        DiskCondition::Silent => {
+            (format!("{path_text} has not responded for {}", span(DISK_TIMEOUT)), repair_advice)
+        }
         DiskCondition::Unknown(cause) => (
             format!("cannot run the test of {path_text}: {cause}"),
             "check that the user of the service can run this program".to_owned(),

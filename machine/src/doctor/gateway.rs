@@ -16,7 +16,8 @@ use tokio::time::timeout;
 
 /// The timeout for each step. A gateway's health check waits up to 2 s for the cluster.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
-const HEALTH_REQUEST: &[u8] = b"HEAD /_health HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+const HEALTH_REQUEST: &[u8] =
+    b"HEAD /_health HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
 const HEALTHY: &[u8] = b"HTTP/1.1 200";
 
 /// Checks that the gateway's key is valid, that it owns its port, and that it responds.
@@ -26,17 +27,24 @@ pub async fn check(
     file: &MachineFile,
     node: &MachineNode,
 ) -> Result<Finding, Failure> {
-    let GatewaySettings { listen, tls, .. } = directory.settings(file, node, GatewaySettings::load)?;
+    let GatewaySettings { listen, tls, .. } =
+        directory.settings(file, node, GatewaySettings::load)?;
     let name = node.name;
 
-    let client = directory.client_of(node.name, world, file, dfs_client::ClientSettings::default())?;
+    let client =
+        directory.client_of(node.name, world, file, dfs_client::ClientSettings::default())?;
     let leadership = timeout(STEP_TIMEOUT, client.admin().who_leads()).await;
     client.close().await;
     if let Ok(Err(ClientError::Refused(Refusal::Revoked))) = leadership {
-        return Ok(Finding::problem("nodes", format_args!("the cluster has revoked {name}.key"), REPLACE_KEYS));
+        return Ok(Finding::problem(
+            "nodes",
+            format_args!("the cluster has revoked {name}.key"),
+            REPLACE_KEYS,
+        ));
     }
 
-    let problem = |text: &str| Finding::problem("nodes", format_args!("{name} at {listen}: {text}"), SEE_LOG);
+    let problem =
+        |text: &str| Finding::problem("nodes", format_args!("{name} at {listen}: {text}"), SEE_LOG);
     Ok(match with_timeout(TcpStream::connect(listen)).await {
         Err(cause) => problem(&plain(&cause)),
         Ok(_) if !directory.node_lock(name).is_held()? => Finding::problem(

@@ -19,13 +19,21 @@ pub fn check(listing: Result<ClusterNodes, ClientError>, own_nodes: &[NodeName])
             let Failure { message, hint, .. } = error.into();
             let finding = if lacks_right { Finding::warning } else { Finding::problem };
             let fix = hint.unwrap_or_else(|| "see `dfs-cli status`".to_owned());
-            return vec![finding("nodes", format!("the storage nodes were not checked: {message}"), fix)];
+            return vec![finding(
+                "nodes",
+                format!("the storage nodes were not checked: {message}"),
+                fix,
+            )];
         }
     };
 
-    let mut findings: Vec<Finding> = own_nodes.iter().filter_map(|node| fault(&cluster_nodes, *node)).collect();
+    let mut findings: Vec<Finding> =
+        own_nodes.iter().filter_map(|node| fault(&cluster_nodes, *node)).collect();
     if findings.is_empty() && !own_nodes.is_empty() {
-        findings.push(Finding::ok("nodes", format_args!("the leader has contact with {}", names(own_nodes))));
+        findings.push(Finding::ok(
+            "nodes",
+            format_args!("the leader has contact with {}", names(own_nodes)),
+        ));
     }
 
     let offline_nodes = cluster_nodes.storage.iter().filter(|info| info.health != Health::Alive);
@@ -42,9 +50,11 @@ pub fn check(listing: Result<ClusterNodes, ClientError>, own_nodes: &[NodeName])
 
 /// Returns what is wrong with a node of this machine.
 fn fault(cluster_nodes: &ClusterNodes, node: NodeName) -> Option<Finding> {
-    let problem = |state: &str| Some(Finding::problem("nodes", format_args!("{node}: {state}"), SEE_LOG));
-    let warning =
-        |state: &str| Some(Finding::warning("nodes", format_args!("{node}: {state}"), "see `dfs-cli status`"));
+    let problem =
+        |state: &str| Some(Finding::problem("nodes", format_args!("{node}: {state}"), SEE_LOG));
+    let warning = |state: &str| {
+        Some(Finding::warning("nodes", format_args!("{node}: {state}"), "see `dfs-cli status`"))
+    };
 
     if node.role == Role::Metadata {
         return match cluster_nodes.metadata.iter().find(|info| info.address.node == node.id) {
@@ -60,7 +70,8 @@ fn fault(cluster_nodes: &ClusterNodes, node: NodeName) -> Option<Finding> {
     let Some(info) = cluster_nodes.storage.iter().find(|info| info.address.node == node.id) else {
         return problem("not in the cluster");
     };
-    let is_impaired = info.unreachable.is_some() || info.load.is_some_and(|load| load.refuses_chunks);
+    let is_impaired =
+        info.unreachable.is_some() || info.load.is_some_and(|load| load.refuses_chunks);
     match info.health {
         Health::Alive if !is_impaired && !info.slow => None,
         Health::Alive | Health::Unknown if !is_impaired => warning(&storage_state(info)),
@@ -76,13 +87,19 @@ mod tests {
     use dfs_core::id::NodeId;
     use dfs_core::wire::metadata::StorageNodeInfo;
 
-    fn results(listing: Result<ClusterNodes, ClientError>, own_nodes: &[NodeName]) -> Vec<CheckResult> {
+    fn results(
+        listing: Result<ClusterNodes, ClientError>,
+        own_nodes: &[NodeName],
+    ) -> Vec<CheckResult> {
         check(listing, own_nodes).iter().map(|finding| finding.result).collect()
     }
 
     #[test]
     fn only_a_missing_right_excuses_a_missing_list() {
-        assert_eq!(results(Err(ClientError::Refused(Refusal::NotObserver { user: "a".into() })), &[]), [Warning]);
+        assert_eq!(
+            results(Err(ClientError::Refused(Refusal::NotObserver { user: "a".into() })), &[]),
+            [Warning]
+        );
         assert_eq!(results(Err(ClientError::Refused(Refusal::Overloaded)), &[]), [Problem]);
     }
 
@@ -102,7 +119,10 @@ mod tests {
         assert_eq!(results(with(Health::Dead), &own), [Problem]);
         assert_eq!(results(with(Health::Dead), &[]), [Warning]);
         assert_eq!(
-            results(with(Health::Alive), &[NodeName::storage(NodeId(2)), NodeName::metadata(NodeId(1))]),
+            results(
+                with(Health::Alive),
+                &[NodeName::storage(NodeId(2)), NodeName::metadata(NodeId(1))]
+            ),
             [Problem; 2]
         );
     }

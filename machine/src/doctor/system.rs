@@ -4,7 +4,9 @@ use super::Finding;
 use dfs_client::failure::plain;
 use dfs_core::unit::ByteCount;
 use dfs_transport::world::production::SOCKET_BUFFER_BYTES;
-use nix::sys::socket::{AddressFamily, SockFlag, SockType, getsockopt, setsockopt, socket, sockopt};
+use nix::sys::socket::{
+    AddressFamily, SockFlag, SockType, getsockopt, setsockopt, socket, sockopt,
+};
 use rustix::process::{Resource, geteuid, getrlimit};
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -17,7 +19,12 @@ const OPEN_FILES_MIN: u64 = 65_536;
 /// Checks the UDP buffer sizes, UDP offloading, the open-file limit and FUSE.
 pub fn check() -> [Finding; 4] {
     let socket = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None).ok();
-    [buffers(socket.as_ref()), offload(socket.as_ref()), limits(getrlimit(Resource::Nofile).maximum), fuse()]
+    [
+        buffers(socket.as_ref()),
+        offload(socket.as_ref()),
+        limits(getrlimit(Resource::Nofile).maximum),
+        fuse(),
+    ]
 }
 
 /// Checks that the kernel grants socket buffers as large as the transport requests.
@@ -26,7 +33,12 @@ fn buffers(socket: Option<&OwnedFd>) -> Finding {
         setsockopt(socket, sockopt::RcvBuf, &SOCKET_BUFFER_BYTES).ok()?;
         setsockopt(socket, sockopt::SndBuf, &SOCKET_BUFFER_BYTES).ok()?;
         // Linux reports twice the size that it has granted.
-        Some(getsockopt(socket, sockopt::RcvBuf).ok()?.min(getsockopt(socket, sockopt::SndBuf).ok()?) / 2)
+        Some(
+            getsockopt(socket, sockopt::RcvBuf)
+                .ok()?
+                .min(getsockopt(socket, sockopt::SndBuf).ok()?)
+                / 2,
+        )
     };
 
     let bytes = socket.and_then(request_buffers).unwrap_or(0);
@@ -35,7 +47,9 @@ fn buffers(socket: Option<&OwnedFd>) -> Finding {
         return Finding::ok("buffers", text);
     }
 
-    let fix = format!("sysctl -w net.core.rmem_max={SOCKET_BUFFER_BYTES} net.core.wmem_max={SOCKET_BUFFER_BYTES}");
+    let fix = format!(
+        "sysctl -w net.core.rmem_max={SOCKET_BUFFER_BYTES} net.core.wmem_max={SOCKET_BUFFER_BYTES}"
+    );
     Finding::warning("buffers", format_args!("{text}, so fast transfers lose packets"), fix)
 }
 
@@ -73,7 +87,8 @@ fn limits(open_files: Option<u64>) -> Finding {
 /// Checks that this user can mount a FUSE file system.
 fn fuse() -> Finding {
     let paths = std::env::var_os("PATH").unwrap_or_default();
-    let has_helper = std::env::split_paths(&paths).any(|directory| directory.join("fusermount3").exists());
+    let has_helper =
+        std::env::split_paths(&paths).any(|directory| directory.join("fusermount3").exists());
 
     match File::options().read(true).write(true).open("/dev/fuse") {
         Err(cause) => Finding::warning(
@@ -81,9 +96,11 @@ fn fuse() -> Finding {
             format_args!("`dfs-cli mount` cannot open /dev/fuse: {}", plain(&cause)),
             "run `modprobe fuse`; give a container the device",
         ),
-        Ok(_) if !has_helper && !geteuid().is_root() => {
-            Finding::warning("fuse", "only root can mount, because fusermount3 is missing", "install the package fuse3")
-        }
+        Ok(_) if !has_helper && !geteuid().is_root() => Finding::warning(
+            "fuse",
+            "only root can mount, because fusermount3 is missing",
+            "install the package fuse3",
+        ),
         Ok(_) => Finding::ok("fuse", "`dfs-cli mount` can use FUSE"),
     }
 }

@@ -7,7 +7,8 @@ use std::path::Path;
 
 /// Maximum number of bytes that are read from the end of a log file.
 const TAIL_BYTES: u64 = 1024 * 1024;
-/// Maximum size of a log file in bytes. A larger file is renamed to `log.old` when the node starts again.
+/// Maximum size of a log file in bytes. A larger file is renamed to `log.old` when the node starts
+/// again.
 const LOG_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// How many lines at the end of a log are searched for an error message.
 const SEARCHED_LINES: usize = 20;
@@ -40,7 +41,9 @@ pub fn tail(path: &Path, count: usize) -> io::Result<Vec<String>> {
     file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
 
     let text = String::from_utf8_lossy(&bytes);
-    let clean = |line: &str| line.chars().filter(|letter| *letter == '\t' || !letter.is_control()).collect();
+    let clean = |line: &str| {
+        line.chars().filter(|letter| *letter == '\t' || !letter.is_control()).collect()
+    };
     let mut last_lines: Vec<String> = text.lines().rev().take(count).map(clean).collect();
     last_lines.reverse();
     Ok(last_lines)

@@ -1,7 +1,7 @@
 //! The processes of local nodes, identified by pid files.
 //!
-//! The kernel reuses process ids. A pid file therefore also contains the start time of the process (in clock ticks
-//! since boot) and the boot id. A process is signalled only if both match.
+//! The kernel reuses process ids. A pid file therefore also contains the start time of the process
+//! (in clock ticks since boot) and the boot id. A process is signalled only if both match.
 
 use dfs_client::failure::Failure;
 use dfs_client::local_file;
@@ -37,7 +37,11 @@ impl Process {
 
     /// Writes the pid file of a node: process id, start time and boot id.
     pub fn write(&self, path: &Path) -> Result<(), Failure> {
-        local_file::replace(path, format!("{} {} {}\n", self.pid, self.started, self.boot).as_bytes(), 0o600)
+        local_file::replace(
+            path,
+            format!("{} {} {}\n", self.pid, self.started, self.boot).as_bytes(),
+            0o600,
+        )
     }
 
     /// Returns the process id.
@@ -54,9 +58,11 @@ impl Process {
     ///
     /// Connecting to the port would not prove that, because another program may own it.
     pub fn listens_on(&self, port: u16) -> bool {
-        let files = std::fs::read_dir(format!("/proc/{}/fd", self.pid)).into_iter().flatten().flatten();
+        let files =
+            std::fs::read_dir(format!("/proc/{}/fd", self.pid)).into_iter().flatten().flatten();
         let files: Vec<PathBuf> = files.filter_map(|file| file.path().read_link().ok()).collect();
-        let sockets = std::fs::read_to_string(format!("/proc/{}/net/tcp", self.pid)).unwrap_or_default();
+        let sockets =
+            std::fs::read_to_string(format!("/proc/{}/net/tcp", self.pid)).unwrap_or_default();
 
         let mut listeners = sockets.lines().filter_map(|line| listener_inode(line, port));
         listeners.any(|inode| files.contains(&format!("socket:[{inode}]").into()))
@@ -66,7 +72,8 @@ impl Process {
     pub fn signal(&self, signal: Signal) -> io::Result<bool> {
         let Some(pid) = Pid::from_raw(self.pid) else { return Ok(false) };
 
-        // Open a pidfd before checking the process's identity. A pidfd always refers to the same process, so the signal cannot reach a later one with the same pid.
+        // Open a pidfd before checking the process's identity. A pidfd always refers to the same
+        // process, so the signal cannot reach a later one with the same pid.
         let outcome = match pidfd_open(pid, PidfdFlags::empty()) {
             Ok(process) if self.is_running() => pidfd_send_signal(process, signal),
             Err(Errno::NOSYS | Errno::PERM) if self.is_running() => kill_process(pid, signal),
@@ -91,14 +98,16 @@ fn start_time(pid: i32) -> Option<u64> {
 ///
 /// See proc_pid_stat(5), fields 3, 20 and 22.
 fn running_since(stat: &str) -> Option<u64> {
-    // The second field is the program name in parentheses. The name itself may contain spaces and parentheses.
+    // The second field is the program name in parentheses. The name itself may contain spaces and
+    // parentheses.
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace();
     let state = fields.next()?;
     let threads: u32 = fields.nth(16)?.parse().ok()?;
     let start_ticks = fields.nth(1)?.parse().ok()?;
 
-    // A zombie main thread is not enough: other threads may still hold the process's files and locks.
+    // A zombie main thread is not enough: other threads may still hold the process's files and
+    // locks.
     let has_exited = matches!(state, "Z" | "X") && threads <= 1;
     (!has_exited).then_some(start_ticks)
 }
@@ -128,10 +137,16 @@ mod tests {
 
     #[test]
     fn a_process_runs_until_its_last_thread_has_ended() {
-        let stat = |state, threads| format!("7 (a) b) {state} 1 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 4711 0 0");
-        for (state, threads, expected) in
-            [("S", 3, Some(4711)), ("Z", 2, Some(4711)), ("Z", 1, None), ("X", 0, None), ("R", 1, Some(4711))]
-        {
+        let stat = |state, threads| {
+            format!("7 (a) b) {state} 1 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 4711 0 0")
+        };
+        for (state, threads, expected) in [
+            ("S", 3, Some(4711)),
+            ("Z", 2, Some(4711)),
+            ("Z", 1, None),
+            ("X", 0, None),
+            ("R", 1, Some(4711)),
+        ] {
             assert_eq!(running_since(&stat(state, threads)), expected, "{state} {threads}");
         }
     }
@@ -162,7 +177,8 @@ mod tests {
 
     #[test]
     fn a_process_that_has_ended_does_not_run_even_before_it_is_waited_for() {
-        let mut child = Command::new("cat").stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+        let mut child =
+            Command::new("cat").stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
         let process = Process::with_pid(child.id()).unwrap();
         assert!(process.signal(Signal::KILL).unwrap());
         while process.is_running() {

@@ -5,8 +5,9 @@
 //! └── mirror-runner   runs the rounds and the verifications, and owns the clients of both sites
 //! ```
 //!
-//! A round can be abandoned at any point, so a restart is always safe. The supervisor never gives up: only this process
-//! knows why its runner failed, and the next runner reports that to the leader for `status`.
+//! A round can be abandoned at any point, so a restart is always safe. The supervisor never gives
+//! up: only this process knows why its runner failed, and the next runner reports that to the
+//! leader for `status`.
 
 use dfs_client::failure::{self, Failure, FailureKind};
 use dfs_client::{Client, ClientError, ClientSettings, InodeId, MirrorRunner, RoundLimits};
@@ -25,7 +26,8 @@ use tokio::sync::mpsc;
 const RUNNER_BACKOFF: Backoff = Backoff::new(500, MIRROR_SILENCE_MS / 2);
 
 /// Creates a client of one site.
-pub type Connector = Box<dyn Fn(&World, ClientSettings) -> Result<Client, ClientError> + Send + Sync>;
+pub type Connector =
+    Box<dyn Fn(&World, ClientSettings) -> Result<Client, ClientError> + Send + Sync>;
 
 /// A mirror whose runner is restarted when it fails.
 pub struct SupervisedMirror {
@@ -61,12 +63,24 @@ impl SupervisedMirror {
         let actors = Arc::new(TreeStatus::default());
         let (exit, mut exits) = mpsc::channel(1);
         let runner_id = world.entropy.number();
-        let state =
-            Arc::new(MirrorState { mirror: self, world: world.clone(), runner_id, actors: actors.clone(), exit });
+        let state = Arc::new(MirrorState {
+            mirror: self,
+            world: world.clone(),
+            runner_id,
+            actors: actors.clone(),
+            exit,
+        });
 
-        let runner = Child::task("mirror-runner", TaskName::MirrorRunner, move |scope| state.clone().run(scope));
+        let runner = Child::task("mirror-runner", TaskName::MirrorRunner, move |scope| {
+            state.clone().run(scope)
+        });
         let children = vec![runner.with_backoff(RUNNER_BACKOFF, &world.entropy)];
-        let tree = Tree { name: "mirror", strategy: Strategy::OneForOne, intensity: Intensity::DEFAULT, children };
+        let tree = Tree {
+            name: "mirror",
+            strategy: Strategy::OneForOne,
+            intensity: Intensity::DEFAULT,
+            children,
+        };
 
         let failure = |reason| Failure::new(FailureKind::Other, reason);
         let supervisor = Supervisor::start(&world.scope, tree, actors).await.map_err(failure)?;
@@ -91,7 +105,8 @@ impl MirrorState {
 
         let mut runner = MirrorRunner::new(&target, mirror.root, &mirror.host, &connect_source);
         runner.limits = mirror.limits;
-        runner.verification_interval = mirror.verification_interval.unwrap_or(runner.verification_interval);
+        runner.verification_interval =
+            mirror.verification_interval.unwrap_or(runner.verification_interval);
         runner.set_id(self.runner_id);
         if let Some(failure) = self.last_failure() {
             runner.set_failure(failure);

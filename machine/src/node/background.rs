@@ -1,4 +1,5 @@
-//! The background tasks that belong to a server's process, and not to one of its actors. They restart after a panic.
+//! The background tasks that belong to a server's process, and not to one of its actors. They
+//! restart after a panic.
 
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_core::task::TaskName;
@@ -24,8 +25,9 @@ pub(super) fn follow_faults(
     set_fault: impl Fn(Option<NodeFault>) + Clone + Send + 'static,
 ) -> Result<OwnedTask<()>, Failure> {
     // Listen outside the task, so that a signal during a restart is not lost.
-    let signals = signal(SignalKind::user_defined1())
-        .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot handle signals: {cause}")))?;
+    let signals = signal(SignalKind::user_defined1()).map_err(|cause| {
+        Failure::new(FailureKind::Other, format_args!("cannot handle signals: {cause}"))
+    })?;
     let signals = Arc::new(Mutex::new(signals));
 
     Ok(scope.spawn_restartable(TaskName::ChaosFaults, move || {
@@ -86,7 +88,9 @@ mod tests {
         let scope = World::production("node").scope;
         let file = tempfile::NamedTempFile::new().unwrap();
         let (sender, mut faults) = mpsc::unbounded_channel();
-        let _task = follow_faults(&scope, file.path().to_owned(), move |fault| sender.send(fault).unwrap()).unwrap();
+        let _task =
+            follow_faults(&scope, file.path().to_owned(), move |fault| sender.send(fault).unwrap())
+                .unwrap();
 
         cause_panic(&scope, TaskName::ChaosFaults).await;
         std::fs::write(file.path(), [NodeFault::SlowDisk as u8]).unwrap();

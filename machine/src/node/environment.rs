@@ -27,8 +27,9 @@ pub async fn with_node<T>(
 ) -> Result<T, Failure> {
     let environment = open_without_metrics(&settings, build)?;
     let scope = environment.world.scope.clone();
-    let node =
-        dfs_nodes::start(settings, environment).await.map_err(|error| Failure::new(FailureKind::Other, error))?;
+    let node = dfs_nodes::start(settings, environment)
+        .await
+        .map_err(|error| Failure::new(FailureKind::Other, error))?;
 
     let outcome = work(&node).await;
 
@@ -56,13 +57,16 @@ pub fn load_settings<T>(
     parse: impl FnOnce(&Sources<'_>) -> Result<T, SettingsError>,
 ) -> Result<T, Failure> {
     let text = match config {
-        Some(path) => std::fs::read_to_string(path).map_err(|cause| Failure::local_file("read", path, &cause))?,
+        Some(path) => std::fs::read_to_string(path)
+            .map_err(|cause| Failure::local_file("read", path, &cause))?,
         None => String::new(),
     };
 
     let file = config.map(|path| SettingsFile { path, text: &text });
     let environment = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
+        .filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.to_string_lossy().into_owned()))
+        })
         .collect();
 
     let sources = Sources { file, environment, flags };

@@ -11,8 +11,13 @@ use dfs_transport::world::World;
 ///
 /// After the first signal, running requests may finish. A second signal stops the process at once.
 ///
-/// The gateway of a machine holds `lock` while it serves, so that `doctor` can tell it from another program on its port.
-pub async fn run(world: &World, settings: &GatewaySettings, lock: Option<LockFile>) -> Result<(), Failure> {
+/// The gateway of a machine holds `lock` while it serves, so that `doctor` can tell it from another
+/// program on its port.
+pub async fn run(
+    world: &World,
+    settings: &GatewaySettings,
+    lock: Option<LockFile>,
+) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen()?;
     let gateway = GatewayNode::start(world, settings).await;
     let gateway = gateway.map_err(|error| Failure::new(FailureKind::Other, error))?;

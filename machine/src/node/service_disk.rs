@@ -1,4 +1,5 @@
-//! The data directory of a node that the service runs: checks its label, and keeps a copy of `machine.toml` in it.
+//! The data directory of a node that the service runs: checks its label, and keeps a copy of
+//! `machine.toml` in it.
 
 use crate::directory::{FILE, MachineDirectory};
 use crate::label::{DiskLabel, MOUNT_ADVICE};
@@ -35,7 +36,11 @@ impl ServiceDisk {
     pub fn new(machine: MachineDirectory, settings: &NodeSettings) -> Result<ServiceDisk, Failure> {
         let file = machine.read()?;
         let label = DiskLabel { node: settings.name(), cluster: file.cluster };
-        let home = file.nodes.iter().find(|node| node.name == label.node).and_then(|node| machine.home_of(node));
+        let home = file
+            .nodes
+            .iter()
+            .find(|node| node.name == label.node)
+            .and_then(|node| machine.home_of(node));
         Ok(ServiceDisk { machine, path: settings.data.clone(), label, home })
     }
 
@@ -43,7 +48,10 @@ impl ServiceDisk {
     pub async fn lock(&self) -> Result<Lock, Failure> {
         let lock = self.machine.node_lock(self.label.node).try_acquire().await?;
         lock.ok_or_else(|| {
-            Failure::new(FailureKind::Other, "the node is being removed, or its last process has not ended")
+            Failure::new(
+                FailureKind::Other,
+                "the node is being removed, or its last process has not ended",
+            )
         })
     }
 
@@ -51,7 +59,9 @@ impl ServiceDisk {
     ///
     /// A missing label is accepted, because the cluster still checks the store's id.
     pub fn check_label(&self) -> Result<(), Failure> {
-        let Some(other) = self.found_label().filter(|label| *label != self.label) else { return Ok(()) };
+        let Some(other) = self.found_label().filter(|label| *label != self.label) else {
+            return Ok(());
+        };
         let message = format!("this is the disk of {}", other.name_beside(self.label));
         Err(Failure::new(FailureKind::LocalFile, message).hint(MOUNT_ADVICE))
     }
@@ -75,8 +85,9 @@ impl ServiceDisk {
         }
 
         let disk = self.clone();
-        let settle_label =
-            move || if disk.is_new() { label::settle(&*disk.machine.system, &disk.path) } else { Ok(()) };
+        let settle_label = move || {
+            if disk.is_new() { label::settle(&*disk.machine.system, &disk.path) } else { Ok(()) }
+        };
         if let Ok(Err(error)) = scope.blocking(settle_label).await {
             tracing::warn!(%error, "cannot rename the file NEW in the data directory");
         }
@@ -103,7 +114,8 @@ impl ServiceDisk {
 
     /// Copies `machine.toml` into the data directory if it has changed.
     ///
-    /// With the copy and the recovery key, a machine that has lost its system disk can use its data again.
+    /// With the copy and the recovery key, a machine that has lost its system disk can use its data
+    /// again.
     fn copy_machine_file(&self) -> Result<(), Failure> {
         let system = &*self.machine.system;
         let Ok(text) = system.read(&self.machine.path(FILE)) else { return Ok(()) };
@@ -112,7 +124,8 @@ impl ServiceDisk {
             return Ok(());
         }
 
-        // Never replace a good copy with an invalid file, and never write to the mount point of a missing disk.
+        // Never replace a good copy with an invalid file, and never write to the mount point of a
+        // missing disk.
         let may_copy = self.machine.read().is_ok() && self.found_label() == Some(self.label);
         if may_copy { system.replace(&copy, &text, 0o644) } else { Ok(()) }
     }

@@ -1,10 +1,12 @@
 //! Aborts a node's process if its runtime hangs, so that a service manager can restart it.
 //!
-//! All actors of a node share one thread. If that thread deadlocks or loops, the node logs nothing and ignores SIGTERM. So the
-//! runtime counts ticks, and another thread checks that the count grows.
+//! All actors of a node share one thread. If that thread deadlocks or loops, the node logs nothing
+//! and ignores SIGTERM. So the runtime counts ticks, and another thread checks that the count
+//! grows.
 //!
-//! The watchdog reads no clock, because clocks jump. It counts its own rounds in which the runtime's thread was blocked, and the
-//! CPU time that this thread used. Neither grows while the process is stopped, or while the thread waits for a busy CPU.
+//! The watchdog reads no clock, because clocks jump. It counts its own rounds in which the
+//! runtime's thread was blocked, and the CPU time that this thread used. Neither grows while the
+//! process is stopped, or while the thread waits for a busy CPU.
 
 use dfs_core::task::TaskName;
 use dfs_transport::world::{Scope, TaskFailure};
@@ -23,7 +25,8 @@ const CPU_TICK_MS: u64 = 10;
 
 /// Runs `work`, and aborts the process if the calling thread stops polling it.
 ///
-/// The watchdog's thread is linked to `scope`. If it panics, this drops `work` and fails, so no node runs unwatched.
+/// The watchdog's thread is linked to `scope`. If it panics, this drops `work` and fails, so no
+/// node runs unwatched.
 pub async fn watch<T>(scope: &Scope, work: impl Future<Output = T>) -> Result<T, TaskFailure> {
     watch_with(scope, ROUND, abort, work).await
 }
@@ -40,7 +43,8 @@ async fn watch_with<T>(
 
     let spawn_result = File::open("/proc/thread-self/stat").and_then(|stat| {
         let scope = scope.clone();
-        let check = move || wait_for_hang(&weak_ticks, round, || ThreadStatus::read(&stat)).map(on_hang);
+        let check =
+            move || wait_for_hang(&weak_ticks, round, || ThreadStatus::read(&stat)).map(on_hang);
         spawn(move || _ = scope.run_linked(TaskName::Watchdog, check))
     });
     if let Err(error) = spawn_result {
@@ -77,7 +81,8 @@ impl ThreadStatus {
 
         let mut fields = text.rsplit_once(") ")?.1.split(' ');
         let is_blocked = matches!(fields.next()?, "S" | "D");
-        let cpu_ticks: Option<u64> = fields.skip(10).take(2).map(|ticks| ticks.parse::<u64>().ok()).sum();
+        let cpu_ticks: Option<u64> =
+            fields.skip(10).take(2).map(|ticks| ticks.parse::<u64>().ok()).sum();
         Some(ThreadStatus { is_blocked, cpu_time: Duration::from_millis(CPU_TICK_MS * cpu_ticks?) })
     }
 }
@@ -119,7 +124,9 @@ fn wait_for_hang(
 /// Logs the cause and aborts the process, so that a core dump has the stacks of all threads.
 fn abort(cause: &str) {
     let seconds = (ROUND * ROUNDS_MAX).as_secs();
-    let message = format!("this node has done nothing for {seconds} s, and ends itself: its main thread {cause}");
+    let message = format!(
+        "this node has done nothing for {seconds} s, and ends itself: its main thread {cause}"
+    );
 
     // Log from another thread, because logging itself may be what hangs.
     let _ = spawn(move || tracing::error!("{message}"));
@@ -127,12 +134,18 @@ fn abort(cause: &str) {
     std::process::abort();
 }
 
-#[allow(clippy::disallowed_methods, reason = "the watchdog must not depend on the runtime that it watches")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the watchdog must not depend on the runtime that it watches"
+)]
 fn spawn(work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
     std::thread::Builder::new().name("watchdog".to_owned()).spawn(work).map(drop)
 }
 
-#[allow(clippy::disallowed_methods, reason = "the watchdog must not depend on the runtime that it watches")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the watchdog must not depend on the runtime that it watches"
+)]
 fn pause(time: Duration) {
     std::thread::sleep(time);
 }
@@ -149,7 +162,14 @@ mod tests {
     async fn watched<T>(work: impl AsyncFnOnce(Receiver<String>) -> T) -> T {
         let (sender, causes) = mpsc::channel();
         let scope = World::production("node").scope;
-        watch_with(&scope, SHORT_ROUND, move |cause| drop(sender.send(cause.to_owned())), work(causes)).await.unwrap()
+        watch_with(
+            &scope,
+            SHORT_ROUND,
+            move |cause| drop(sender.send(cause.to_owned())),
+            work(causes),
+        )
+        .await
+        .unwrap()
     }
 
     #[tokio::test]
@@ -157,8 +177,13 @@ mod tests {
         let scope = World::production("node").scope;
         scope.inject_panic(TaskName::Watchdog, 0);
 
-        let outcome = watch_with(&scope, SHORT_ROUND, |_| (), tokio::time::sleep(Duration::from_secs(60))).await;
-        assert!(matches!(outcome, Err(TaskFailure::Panicked { task: TaskName::Watchdog, .. })), "{outcome:?}");
+        let outcome =
+            watch_with(&scope, SHORT_ROUND, |_| (), tokio::time::sleep(Duration::from_secs(60)))
+                .await;
+        assert!(
+            matches!(outcome, Err(TaskFailure::Panicked { task: TaskName::Watchdog, .. })),
+            "{outcome:?}"
+        );
     }
 
     #[tokio::test]
@@ -169,7 +194,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_endless_loop_is_noticed() {
-        let cause = watched(async |causes| std::iter::repeat_with(|| causes.try_recv()).find_map(Result::ok)).await;
+        let cause = watched(async |causes| {
+            std::iter::repeat_with(|| causes.try_recv()).find_map(Result::ok)
+        })
+        .await;
         assert!(cause.unwrap().contains("loop"));
     }
 

@@ -1,6 +1,7 @@
 //! Chooses the administrator who gets immediate access to a recovered cluster.
 //!
-//! With the recovery key, the default is to create a new administrator, because the key in an existing client file may have been revoked after the backup.
+//! With the recovery key, the default is to create a new administrator, because the key in an
+//! existing client file may have been revoked after the backup.
 
 use crate::client_file;
 use crate::file::MachineFile;
@@ -50,14 +51,16 @@ pub struct Administrator {
 impl AdministratorChoice {
     /// Chooses the administrator, without writing a client file. Returns `None` if there is none.
     ///
-    /// Prefers the named client file, then a new administrator from `signer`, then the user's own client file.
+    /// Prefers the named client file, then a new administrator from `signer`, then the user's own
+    /// client file.
     pub(super) fn choose(
         &self,
         world: &World,
         node: &NodeSettings,
         signer: Option<AdministratorSigner<'_>>,
     ) -> Result<Option<Administrator>, Failure> {
-        let node = Identity::load(&node.ca, &node.certificate, &node.key).map_err(ClientError::from)?;
+        let node =
+            Identity::load(&node.ca, &node.certificate, &node.key).map_err(ClientError::from)?;
         if let Some(path) = &self.named {
             return Administrator::named(path, &node).map(Some);
         }
@@ -65,12 +68,14 @@ impl AdministratorChoice {
             return Ok(self.own.as_ref().and_then(|path| Administrator::named(path, &node).ok()));
         };
 
-        // Use a random name: a fixed one could be that of a removed user, which the cluster refuses.
+        // Use a random name: a fixed one could be that of a removed user, which the cluster
+        // refuses.
         let name = format!("recovery-{:08x}", world.entropy.number() as u32);
         let key = OwnKey::generate(world);
 
         let path = self.new.clone().unwrap_or_else(|| format!("{name}.toml").into());
-        client_file::prepare(&path).map_err(|failure| failure.hint("choose another file with --client-file"))?;
+        client_file::prepare(&path)
+            .map_err(|failure| failure.hint("choose another file with --client-file"))?;
         if path.symlink_metadata().is_ok() {
             return Err(client_file::exists(&path));
         }
@@ -88,8 +93,13 @@ impl Administrator {
         let identity = file.identity().map_err(ClientError::from)?;
         let peer = identity.peer();
         if peer.role != Role::Admin || peer.domain != node.peer().domain {
-            let message = format!("{} is not the client file of an administrator of this cluster", path.display());
-            return Err(Failure::new(FailureKind::Usage, message).hint("name another one with --admin"));
+            let message = format!(
+                "{} is not the client file of an administrator of this cluster",
+                path.display()
+            );
+            return Err(
+                Failure::new(FailureKind::Usage, message).hint("name another one with --admin")
+            );
         }
 
         let key = file.key.read(IdentityPart::Key).ok().and_then(|pem| OwnKey::from_pem(&pem));

@@ -1,7 +1,8 @@
 //! The child processes of the service.
 //!
-//! Each process has an actor, which starts it and fails when it exits. The supervisor then restarts the actor. The
-//! handle of the process is kept outside the actor, so after a panic the next actor adopts the running process.
+//! Each process has an actor, which starts it and fails when it exits. The supervisor then restarts
+//! the actor. The handle of the process is kept outside the actor, so after a panic the next actor
+//! adopts the running process.
 
 use super::{TICK, tree};
 use crate::directory::MachineDirectory;
@@ -69,7 +70,12 @@ pub struct Children {
 
 impl Children {
     pub fn new(world: &World, directory: &MachineDirectory, actors: DynamicChildren) -> Children {
-        Children { directory: directory.clone(), entropy: world.entropy.clone(), actors, processes: Mutex::default() }
+        Children {
+            directory: directory.clone(),
+            entropy: world.entropy.clone(),
+            actors,
+            processes: Mutex::default(),
+        }
     }
 
     /// Starts and stops children to match `nodes` and `mirrors`.
@@ -91,11 +97,13 @@ impl Children {
             !is_gone
         });
 
-        // Start the missing jobs. Compare only names, so that a changed node starts after its old process is gone.
+        // Start the missing jobs. Compare only names, so that a changed node starts after its old
+        // process is gone.
         for job in jobs {
             if processes.iter().all(|process| process.name() != job.name()) {
                 let state = Mutex::new(ProcessState::New);
-                let process = Arc::new(ChildProcess { job, directory: self.directory.clone(), state });
+                let process =
+                    Arc::new(ChildProcess { job, directory: self.directory.clone(), state });
 
                 self.actors.add(tree::process_actor(process.clone(), &self.entropy));
                 processes.push(process);
@@ -163,7 +171,8 @@ impl ChildProcess {
 
     /// Starts the process unless it runs, and returns when it has exited or cannot start.
     ///
-    /// For a node of a local cluster, neither is a failure: this then waits for the next request to start.
+    /// For a node of a local cluster, neither is a failure: this then waits for the next request to
+    /// start.
     pub async fn run(self: Arc<Self>) -> Failure {
         loop {
             match self.start_if_due().and_then(|()| self.check_exit()) {
@@ -181,7 +190,9 @@ impl ChildProcess {
         let probation = match *state {
             ProcessState::Down if !self.is_local() => HEALTHY_AFTER,
             ProcessState::New | ProcessState::Down => Duration::ZERO,
-            ProcessState::Running { .. } | ProcessState::Stopping { .. } | ProcessState::Stopped => return Ok(()),
+            ProcessState::Running { .. }
+            | ProcessState::Stopping { .. }
+            | ProcessState::Stopped => return Ok(()),
         };
 
         *state = ProcessState::Down;
@@ -189,14 +200,16 @@ impl ChildProcess {
             return Ok(());
         }
 
-        // Spawn on the runtime's own thread, because the kernel kills a child when the thread that spawned it exits.
+        // Spawn on the runtime's own thread, because the kernel kills a child when the thread that
+        // spawned it exits.
         let machine = self.directory.root();
         let process = match &self.job {
             Job::Node(node) => self.directory.system.start(machine, node),
             Job::Mirror(root) => self.directory.system.start_mirror(machine, *root),
         };
-        let process = process
-            .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot start {}: {cause}", self.name())))?;
+        let process = process.map_err(|cause| {
+            Failure::new(FailureKind::Other, format_args!("cannot start {}: {cause}", self.name()))
+        })?;
 
         *state = ProcessState::Running { process, healthy_from: Instant::now() + probation };
         Ok(())
@@ -226,7 +239,8 @@ impl ChildProcess {
         matches!(*self.state.lock(), ProcessState::Down) && self.waits_for_request()
     }
 
-    /// Returns true if the process runs or is about to. After a failure, it must have run for a while.
+    /// Returns true if the process runs or is about to. After a failure, it must have run for a
+    /// while.
     fn is_healthy(&self) -> bool {
         match *self.state.lock() {
             ProcessState::New => true,

@@ -40,17 +40,20 @@ pub(super) fn is_needed(file: &MachineFile) -> bool {
 
 /// Runs the `cluster-link` actor. Returns only if it cannot create a client.
 ///
-/// The client's tasks belong to `scope`. If one of them fails, only this actor restarts, with a new client.
+/// The client's tasks belong to `scope`. If one of them fails, only this actor restarts, with a new
+/// client.
 pub(super) async fn run(service: Arc<ServiceState>, scope: Scope) -> Failure {
     let world = service.world.with_scope(scope);
     let directory = &service.directory;
     let mut changes = service.file.subscribe();
     let mut link = service.link.lock().await;
 
-    // Drop a failed actor's client without closing it: closing needs the client's tasks, which ended with that actor.
+    // Drop a failed actor's client without closing it: closing needs the client's tasks, which
+    // ended with that actor.
     *link = None;
 
-    // Create a new client whenever the nodes change: the same command may have changed the addresses or the keys.
+    // Create a new client whenever the nodes change: the same command may have changed the
+    // addresses or the keys.
     loop {
         let file = changes.borrow_and_update().clone();
         let client = match directory.client(&world, &file) {
@@ -75,7 +78,12 @@ pub(super) async fn run(service: Arc<ServiceState>, scope: Scope) -> Failure {
 }
 
 /// Calls [`update_members`] regularly, with a back-off after failures. Never returns.
-async fn follow_members(world: &World, directory: &MachineDirectory, file: &MachineFile, client: &Client) {
+async fn follow_members(
+    world: &World,
+    directory: &MachineDirectory,
+    file: &MachineFile,
+    client: &Client,
+) {
     let mut failures = 0;
     loop {
         let mut pause = MEMBERS_INTERVAL;
@@ -97,7 +105,8 @@ async fn follow_members(world: &World, directory: &MachineDirectory, file: &Mach
 
 /// Stores the Raft members' addresses in `machine.toml`, and adds missing members.
 ///
-/// Each of this machine's metadata nodes is added if it is not a member yet. One refusal does not stop the others.
+/// Each of this machine's metadata nodes is added if it is not a member yet. One refusal does not
+/// stop the others.
 async fn update_members(
     directory: &MachineDirectory,
     machine_file: &MachineFile,
@@ -107,14 +116,20 @@ async fn update_members(
     directory.update(machine_file, |file| file.set_members(&members)).await?;
 
     let mut outcome = Ok(());
-    let new_nodes =
-        machine_file.nodes_of(Role::Metadata).filter(|node| members.iter().all(|member| member.node != node.name.id));
+    let new_nodes = machine_file
+        .nodes_of(Role::Metadata)
+        .filter(|node| members.iter().all(|member| member.node != node.name.id));
     for node in new_nodes {
         let name = node.name;
         let address = machine_file.address_of(node);
-        if let Err(error) = client.admin().add_metadata_node(NodeAddress { node: name.id, address }).await {
+        if let Err(error) =
+            client.admin().add_metadata_node(NodeAddress { node: name.id, address }).await
+        {
             let failure = Failure::from(error);
-            outcome = Err(Failure { message: format!("{name} is not a member: {}", failure.message), ..failure });
+            outcome = Err(Failure {
+                message: format!("{name} is not a member: {}", failure.message),
+                ..failure
+            });
             continue;
         }
 

@@ -32,8 +32,10 @@ impl Notifier {
             Some((socket, address.ok()?))
         };
 
-        let watchdog =
-            std::env::var("WATCHDOG_USEC").ok().and_then(|time| time.parse().ok()).map(Duration::from_micros);
+        let watchdog = std::env::var("WATCHDOG_USEC")
+            .ok()
+            .and_then(|time| time.parse().ok())
+            .map(Duration::from_micros);
 
         Notifier {
             socket: open(),
@@ -53,10 +55,9 @@ impl Notifier {
 
     /// Sends a keep-alive with the status, if that has changed or a keep-alive is due.
     pub fn report(&mut self, status: &str) {
-        let is_due = self
-            .reported
-            .as_ref()
-            .is_none_or(|(last_status, send_time)| last_status != status || send_time.elapsed() >= self.interval);
+        let is_due = self.reported.as_ref().is_none_or(|(last_status, send_time)| {
+            last_status != status || send_time.elapsed() >= self.interval
+        });
 
         if is_due {
             self.send(&format!("WATCHDOG=1\nSTATUS={status}"));

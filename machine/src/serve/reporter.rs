@@ -1,6 +1,7 @@
 //! Reports the machine's nodes, its failed disks and its shutdown to the metadata leader.
 //!
-//! A disk is tested only while its node is down, silent or refusing chunks, so healthy disks are not disturbed.
+//! A disk is tested only while its node is down, silent or refusing chunks, so healthy disks are
+//! not disturbed.
 
 use crate::device;
 use crate::directory::MachineDirectory;
@@ -48,8 +49,12 @@ pub struct Reporter {
 impl Reporter {
     pub fn new(directory: &MachineDirectory, file: MachineFile) -> Reporter {
         let describe = |node: &MachineNode| {
-            let path = node.data.as_deref().filter(|data| node.name.role == Role::Storage && data.is_absolute());
-            let path = path.and_then(|path| path.to_str()).filter(|path| DiskDescription::is_text(path));
+            let path = node
+                .data
+                .as_deref()
+                .filter(|data| node.name.role == Role::Storage && data.is_absolute());
+            let path =
+                path.and_then(|path| path.to_str()).filter(|path| DiskDescription::is_text(path));
             HostedNode {
                 name: node.name,
                 address: file.address_of(node),
@@ -67,14 +72,27 @@ impl Reporter {
     }
 
     /// Sends a report regularly, and whenever `down_nodes` changes. Never returns.
-    pub async fn run(&mut self, client: &Client, mut down_nodes: watch::Receiver<BTreeSet<NodeName>>) {
+    pub async fn run(
+        &mut self,
+        client: &Client,
+        mut down_nodes: watch::Receiver<BTreeSet<NodeName>>,
+    ) {
         loop {
             let mut troubled_nodes = down_nodes.borrow_and_update().clone();
             let is_serving = |node: &&MachineNode| !troubled_nodes.contains(&node.name);
-            let gateways = self.file.nodes_of(Role::Gateway).filter(is_serving).map(|node| node.name.id).collect();
+            let gateways = self
+                .file
+                .nodes_of(Role::Gateway)
+                .filter(is_serving)
+                .map(|node| node.name.id)
+                .collect();
 
-            // A failure is not logged here: other parts of the service log why the cluster cannot be reached.
-            let reply = client.joining().report_host(&ReportHost { description: self.describe(false), gateways }).await;
+            // A failure is not logged here: other parts of the service log why the cluster cannot
+            // be reached.
+            let reply = client
+                .joining()
+                .report_host(&ReportHost { description: self.describe(false), gateways })
+                .await;
             match reply {
                 // The leader replies with the storage nodes that are silent or refuse chunks.
                 Ok(nodes) => troubled_nodes.extend(nodes.into_iter().map(NodeName::storage)),
@@ -85,7 +103,9 @@ impl Reporter {
             // Report a changed test result without waiting.
             let has_changed = self.test_disks(&troubled_nodes).await;
             if !has_changed {
-                let _ = timeout(Duration::from_millis(HOST_REPORT_INTERVAL_MS), down_nodes.changed()).await;
+                let _ =
+                    timeout(Duration::from_millis(HOST_REPORT_INTERVAL_MS), down_nodes.changed())
+                        .await;
             }
         }
     }
@@ -93,7 +113,10 @@ impl Reporter {
     /// Reports that the machine is shutting down, so that repair waits for it to return.
     pub async fn announce_shutdown(&self, client: &Client) {
         let report = ReportHost { description: self.describe(true), gateways: Vec::new() };
-        if !matches!(timeout(ANNOUNCE_TIMEOUT, client.joining().report_host(&report)).await, Ok(Ok(_))) {
+        if !matches!(
+            timeout(ANNOUNCE_TIMEOUT, client.joining().report_host(&report)).await,
+            Ok(Ok(_))
+        ) {
             tracing::info!("no leader was reached to announce the shutdown");
         }
     }
@@ -101,7 +124,9 @@ impl Reporter {
     /// Describes the host, with the current devices and faults of its disks.
     fn describe(&self, is_stopping: bool) -> HostDescription {
         let mut nodes = self.nodes.clone();
-        for (name, disk) in nodes.iter_mut().filter_map(|node| Some((node.name, node.disk.as_mut()?))) {
+        for (name, disk) in
+            nodes.iter_mut().filter_map(|node| Some((node.name, node.disk.as_mut()?)))
+        {
             disk.device = report_text(&device::recorded(&self.directory, name));
             disk.fault = self.tests.get(&name).and_then(|test| test.fault.clone());
         }
@@ -119,22 +144,32 @@ impl Reporter {
             troubled_nodes.contains(&node.name)
                 && self.tests.get(&node.name).is_none_or(|test| test.next_due <= Instant::now())
         };
-        let due_nodes: Vec<_> =
-            self.file.nodes_of(Role::Storage).filter(|node| node.home.is_none()).filter(is_due).collect();
+        let due_nodes: Vec<_> = self
+            .file
+            .nodes_of(Role::Storage)
+            .filter(|node| node.home.is_none())
+            .filter(is_due)
+            .collect();
         let test = |node: &&MachineNode| {
             let data = self.directory.data_of(node).unwrap_or_default();
             self.directory.system.probe(data, self.file.label_of(node), DISK_TIMEOUT)
         };
 
         for (node, condition) in due_nodes.iter().zip(join_all(due_nodes.iter().map(test)).await) {
-            let pause = if matches!(condition, DiskCondition::Silent) { HANG_PAUSE } else { TEST_PAUSE };
+            let pause =
+                if matches!(condition, DiskCondition::Silent) { HANG_PAUSE } else { TEST_PAUSE };
             let fault = fault_of(condition);
-            let previous_test =
-                self.tests.insert(node.name, DiskTest { fault: fault.clone(), next_due: Instant::now() + pause });
+            let previous_test = self.tests.insert(
+                node.name,
+                DiskTest { fault: fault.clone(), next_due: Instant::now() + pause },
+            );
 
             let was_healthy = previous_test.is_none_or(|test| test.fault.is_none());
             if was_healthy && let Some(fault) = fault {
-                tracing::error!("the disk of {} has failed: {fault}; see `dfs-cli disks replace --help`", node.name);
+                tracing::error!(
+                    "the disk of {} has failed: {fault}; see `dfs-cli disks replace --help`",
+                    node.name
+                );
             }
         }
 
@@ -162,12 +197,23 @@ fn report_text(text: &str) -> String {
 
 /// Returns the address at which other machines can read a node's metrics.
 ///
-/// Returns `None` if metrics are off, or listen only on loopback while the machine has another address.
-fn metrics_address(directory: &MachineDirectory, file: &MachineFile, node: &MachineNode) -> Option<SocketAddr> {
+/// Returns `None` if metrics are off, or listen only on loopback while the machine has another
+/// address.
+fn metrics_address(
+    directory: &MachineDirectory,
+    file: &MachineFile,
+    node: &MachineNode,
+) -> Option<SocketAddr> {
     let listen = match node.name.role {
-        Role::Gateway => directory.settings(file, node, GatewaySettings::load).ok()?.metrics_listen?,
+        Role::Gateway => {
+            directory.settings(file, node, GatewaySettings::load).ok()?.metrics_listen?
+        }
         role => {
-            match directory.settings(file, node, |sources| NodeSettings::load(role, sources)).ok()?.metrics_listen {
+            match directory
+                .settings(file, node, |sources| NodeSettings::load(role, sources))
+                .ok()?
+                .metrics_listen
+            {
                 MetricsListen::At(address) => address,
                 MetricsListen::Loopback => (Ipv4Addr::LOCALHOST, node.port).into(),
                 MetricsListen::Off => return None,
@@ -175,7 +221,8 @@ fn metrics_address(directory: &MachineDirectory, file: &MachineFile, node: &Mach
         }
     };
 
-    let address = if listen.ip().is_unspecified() { (file.address, listen.port()).into() } else { listen };
+    let address =
+        if listen.ip().is_unspecified() { (file.address, listen.port()).into() } else { listen };
     let is_reachable = !address.ip().is_loopback() || file.address.is_loopback();
     is_reachable.then_some(address)
 }

@@ -8,7 +8,8 @@
 //! └── storage-1, …     one for each node and mirror: starts its process, and fails when that exits
 //! ```
 //!
-//! If the service exits, all nodes die with it. So every child restarts with a back-off, which never exhausts the supervisor's restart limit.
+//! If the service exits, all nodes die with it. So every child restarts with a back-off, which
+//! never exhausts the supervisor's restart limit.
 
 use super::child::ChildProcess;
 use super::{ServiceState, link};
@@ -21,7 +22,8 @@ use std::sync::Arc;
 
 /// The pause before a child process starts again.
 const PROCESS_BACKOFF: Backoff = Backoff::new(500, 30_000);
-/// The pause before any other actor starts again. It is short, because systemd waits for keep-alives.
+/// The pause before any other actor starts again. It is short, because systemd waits for
+/// keep-alives.
 const ACTOR_BACKOFF: Backoff = Backoff::new(100, 5_000);
 
 /// Returns the tree without the actors of the child processes.
@@ -44,12 +46,17 @@ pub(super) fn process_actor(process: Arc<ChildProcess>, entropy: &Entropy) -> Ch
 }
 
 /// Returns an actor that calls `run`, and restarts after [`ACTOR_BACKOFF`].
-fn actor<F>(service: &Arc<ServiceState>, task: TaskName, run: fn(Arc<ServiceState>, Scope) -> F) -> Child
+fn actor<F>(
+    service: &Arc<ServiceState>,
+    task: TaskName,
+    run: fn(Arc<ServiceState>, Scope) -> F,
+) -> Child
 where
     F: Future<Output: Display> + Send + 'static,
 {
     let entropy = &service.world.entropy;
     let service = service.clone();
 
-    Child::task(task.as_str(), task, move |scope| run(service.clone(), scope)).with_backoff(ACTOR_BACKOFF, entropy)
+    Child::task(task.as_str(), task, move |scope| run(service.clone(), scope))
+        .with_backoff(ACTOR_BACKOFF, entropy)
 }

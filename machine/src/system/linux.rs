@@ -45,9 +45,11 @@ impl System for Linux {
 
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         match (path.canonicalize(), path.file_name()) {
-            // If only the last component is missing, resolve its parent. A dangling link remains an error.
+            // If only the last component is missing, resolve its parent. A dangling link remains an
+            // error.
             (Err(cause), Some(name))
-                if cause.kind() == ErrorKind::NotFound && !path.with_file_name(name).is_symlink() =>
+                if cause.kind() == ErrorKind::NotFound
+                    && !path.with_file_name(name).is_symlink() =>
             {
                 Ok(directory_of(path).canonicalize()?.join(name))
             }
@@ -81,7 +83,12 @@ impl System for Linux {
         }
     }
 
-    fn identity(&self, authority: &Path, certificate: &Path, key: &Path) -> Result<Identity, IdentityError> {
+    fn identity(
+        &self,
+        authority: &Path,
+        certificate: &Path,
+        key: &Path,
+    ) -> Result<Identity, IdentityError> {
         Identity::load(authority, certificate, key)
     }
 
@@ -91,7 +98,8 @@ impl System for Linux {
         let size = ByteCount(statistics.f_blocks.saturating_mul(statistics.f_frsize));
         let free = ByteCount(statistics.f_bavail.saturating_mul(statistics.f_frsize));
 
-        let disks = whole_disks(Path::new(&format!("/sys/dev/block/{}:{}", major(device), minor(device))));
+        let disks =
+            whole_disks(Path::new(&format!("/sys/dev/block/{}:{}", major(device), minor(device))));
         Ok(FileSystem { device, space: DiskSpace { size, free }, disks })
     }
 
@@ -105,7 +113,9 @@ impl System for Linux {
                 FailureKind::LocalFile,
                 format!("the user {service_user} cannot enter {}", parent.display()),
             )
-            .hint("choose another directory, or let that user pass those above it with chmod o+x"));
+            .hint(
+                "choose another directory, or let that user pass those above it with chmod o+x",
+            ));
         }
 
         let check_writable = |path: &Path| {
@@ -114,13 +124,18 @@ impl System for Linux {
         };
         privileges.as_caller(|| match path.metadata().map(|metadata| metadata.uid()) {
             Err(_) => check_writable(parent),
-            // Root may also give away a directory of its own, such as the top directory of a new file system.
-            Ok(user) if user == privileges.owner.user || user == 0 && privileges.is_root() => check_writable(path),
+            // Root may also give away a directory of its own, such as the top directory of a new
+            // file system.
+            Ok(user) if user == privileges.owner.user || user == 0 && privileges.is_root() => {
+                check_writable(path)
+            }
             Ok(user) => Err(Failure::new(
                 FailureKind::LocalFile,
                 format!("{path_text} belongs to the user {}", user_name(user)),
             )
-            .hint(format_args!("choose another directory, or run: chown {service_user} {path_text}"))),
+            .hint(format_args!(
+                "choose another directory, or run: chown {service_user} {path_text}"
+            ))),
         })
     }
 
@@ -137,14 +152,27 @@ impl System for Linux {
         directory.set_permissions(Permissions::from_mode(DATA_MODE))
     }
 
-    fn probe(&self, directory: PathBuf, label: DiskLabel, time: Duration) -> BoxFuture<'static, DiskCondition> {
+    fn probe(
+        &self,
+        directory: PathBuf,
+        label: DiskLabel,
+        time: Duration,
+    ) -> BoxFuture<'static, DiskCondition> {
         Box::pin(async move { crate::probe::test(&directory, Some(label), time).await })
     }
 
     fn start(&self, directory: &Path, node: &MachineNode) -> io::Result<Box<dyn NodeProcess>> {
         let id = node.name.id.to_string();
         let parent = std::process::id().to_string();
-        let arguments = ["node", node.name.role.word(), "--node", &id, "--end-with-parent", &parent, "--machine"];
+        let arguments = [
+            "node",
+            node.name.role.word(),
+            "--node",
+            &id,
+            "--end-with-parent",
+            &parent,
+            "--machine",
+        ];
         let arguments = [&arguments.map(OsString::from)[..], &[directory.into()]].concat();
 
         if let Some(home) = &node.home {
@@ -153,7 +181,11 @@ impl System for Linux {
         start_self(&arguments)
     }
 
-    fn start_mirror(&self, directory: &Path, root: dfs_client::InodeId) -> io::Result<Box<dyn NodeProcess>> {
+    fn start_mirror(
+        &self,
+        directory: &Path,
+        root: dfs_client::InodeId,
+    ) -> io::Result<Box<dyn NodeProcess>> {
         let root = root.to_string();
         let parent = std::process::id().to_string();
         let arguments = ["serve", "--mirror", &root, "--end-with-parent", &parent, "--dir"];
@@ -163,20 +195,24 @@ impl System for Linux {
 
 /// Starts a child that runs the same build as this process.
 ///
-/// Uses `/proc/self/exe`, because a package upgrade may have replaced the program's file, and a restart after a crash must not upgrade a node.
+/// Uses `/proc/self/exe`, because a package upgrade may have replaced the program's file, and a
+/// restart after a crash must not upgrade a node.
 fn start_self(arguments: &[OsString]) -> io::Result<Box<dyn NodeProcess>> {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("dfs-cli").args(arguments);
 
     // Do not pass on settings from the environment, or systemd's variables for the service.
     let is_for_service = |name: &OsString| {
-        ["DFS_", "NOTIFY_", "WATCHDOG_"].iter().any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
+        ["DFS_", "NOTIFY_", "WATCHDOG_"]
+            .iter()
+            .any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
     };
     for name in std::env::vars_os().map(|(name, _)| name).filter(is_for_service) {
         command.env_remove(name);
     }
 
-    // Give the child its own process group, so that Ctrl-C reaches it only once, through the service.
+    // Give the child its own process group, so that Ctrl-C reaches it only once, through the
+    // service.
     Ok(Box::new(command.process_group(0).current_dir("/").stdin(Stdio::null()).spawn()?))
 }
 
@@ -200,7 +236,8 @@ impl NodeProcess for Child {
 
 /// Returns the physical disks that back a device in sysfs.
 ///
-/// Follows partitions, logical volumes, RAID and encryption (Documentation/ABI/stable/sysfs-block in Linux).
+/// Follows partitions, logical volumes, RAID and encryption (Documentation/ABI/stable/sysfs-block
+/// in Linux).
 fn whole_disks(device: &Path) -> BTreeSet<PathBuf> {
     let device = device.canonicalize().unwrap_or_else(|_| device.to_owned());
     if device.join("partition").exists() {
@@ -208,7 +245,8 @@ fn whole_disks(device: &Path) -> BTreeSet<PathBuf> {
     }
 
     let lower_devices = fs::read_dir(device.join("slaves")).into_iter().flatten().flatten();
-    let disks: BTreeSet<PathBuf> = lower_devices.flat_map(|entry| whole_disks(&entry.path())).collect();
+    let disks: BTreeSet<PathBuf> =
+        lower_devices.flat_map(|entry| whole_disks(&entry.path())).collect();
     if disks.is_empty() { [device].into() } else { disks }
 }
 

@@ -47,9 +47,13 @@ impl FileSystem {
         file.is_mapped.fetch_or(origin == WriteOrigin::Mapping, Ordering::Relaxed);
 
         let record_failure = |error: &Errno| self.handle_failure(handle, &file, *error);
-        self.volume.write(&file, offset, bytes, origin, author).await.inspect_err(record_failure)?;
+        self.volume
+            .write(&file, offset, bytes, origin, author)
+            .await
+            .inspect_err(record_failure)?;
 
-        // Honour `O_DSYNC` and drop stale pages after a direct write. For cached writes, the kernel takes care of both.
+        // Honour `O_DSYNC` and drop stale pages after a direct write. For cached writes, the kernel
+        // takes care of both.
         if file.is_direct
             && let WriteOrigin::Call(flags) = origin
         {
@@ -79,7 +83,8 @@ impl FileSystem {
 
     /// Copies a range of `source` to `offset` in `target` by reference: copy_file_range(2).
     ///
-    /// Returns the number of bytes copied, which may be less than requested. After `EOPNOTSUPP`, the caller must read and write the bytes itself.
+    /// Returns the number of bytes copied, which may be less than requested. After `EOPNOTSUPP`,
+    /// the caller must read and write the bytes itself.
     pub async fn copy_range(
         &self,
         source: HandleNumber,
@@ -100,14 +105,22 @@ impl FileSystem {
     }
 
     /// Returns the offset of the next hole or the next data from `offset` on: lseek(2).
-    pub async fn find_next(&self, handle: HandleNumber, offset: u64, kind: SpanKind) -> Result<u64, Errno> {
+    pub async fn find_next(
+        &self,
+        handle: HandleNumber,
+        offset: u64,
+        kind: SpanKind,
+    ) -> Result<u64, Errno> {
         self.volume.find_next(&*self.volume.file(handle)?, offset, kind).await
     }
 
     /// Makes all changes of a file durable and visible, for fsync(2).
     pub async fn synchronise(&self, handle: HandleNumber) -> Result<(), Errno> {
         let file = self.volume.file(handle)?;
-        self.volume.synchronise(&file).await.inspect_err(|error| self.handle_failure(handle, &file, *error))
+        self.volume
+            .synchronise(&file)
+            .await
+            .inspect_err(|error| self.handle_failure(handle, &file, *error))
     }
 
     /// Handles close(2): releases the process's record locks, and stores a writer's changes.
@@ -120,12 +133,16 @@ impl FileSystem {
         if !file.is_writer {
             return Ok(());
         }
-        self.volume.flush(&file).await.inspect_err(|error| self.handle_failure(handle, &file, *error))
+        self.volume
+            .flush(&file)
+            .await
+            .inspect_err(|error| self.handle_failure(handle, &file, *error))
     }
 
     /// Drops the handle of a file, some time after its last `close`. Must not be interrupted.
     pub async fn release(&self, handle: HandleNumber) -> Result<(), Errno> {
-        // Supervise this request like a background task, because no program would see it fail. Poll it in place, because spawning would slow down each `close`.
+        // Supervise this request like a background task, because no program would see it fail. Poll
+        // it in place, because spawning would slow down each `close`.
         let scope = &self.volume.world().scope;
         let mut release = pin!(self.unlock_and_release(handle));
 
@@ -142,7 +159,8 @@ impl FileSystem {
 
         let outcome = self.volume.release(handle).await;
 
-        // Clear the handle's lost locks again: an interrupted unlock may have marked one as lost during the wait.
+        // Clear the handle's lost locks again: an interrupted unlock may have marked one as lost
+        // during the wait.
         self.volume.close_lockers(&file, |locker| locker.handle == handle);
         outcome
     }

@@ -25,8 +25,9 @@ impl FileSystem {
     /// The new holder sees everything that the previous holder wrote.
     ///
     /// # Errors
-    /// `EAGAIN` for a conflict unless the request waits, `EDEADLK` if programs in this mount wait for each other, `ENOLCK` if
-    /// there are too many locks, and `EIO` if the owner has lost a lock on this file.
+    /// `EAGAIN` for a conflict unless the request waits, `EDEADLK` if programs in this mount wait
+    /// for each other, `ENOLCK` if there are too many locks, and `EIO` if the owner has lost a lock
+    /// on this file.
     pub async fn lock(&self, handle: HandleNumber, request: LockRequest) -> Result<(), Errno> {
         let file = self.volume.file(handle)?;
         let locker = self.locker(handle, &file, &request)?;
@@ -34,20 +35,24 @@ impl FileSystem {
 
         let Some(mode) = mode else { return self.unlock(&file, locker.owner, range, None).await };
 
-        // A file in a snapshot is immutable. Refuse exclusive locks, so that shared locks always succeed and need no tracking.
+        // A file in a snapshot is immutable. Refuse exclusive locks, so that shared locks always
+        // succeed and need no tracking.
         if let Err(refusal) = file.inode.check_mutable() {
             return if mode == LockMode::Shared { Ok(()) } else { Err(refusal) };
         }
 
-        // Release a shared `flock` before upgrading it, as Linux does. Otherwise two programs that both upgrade would deadlock.
+        // Release a shared `flock` before upgrading it, as Linux does. Otherwise two programs that
+        // both upgrade would deadlock.
         if locker.owner.kind == LockKind::Flock && mode == LockMode::Exclusive {
-            let is_shared = self.volume.strongest_lock(&file, locker.owner, &range) == Some(LockMode::Shared);
+            let is_shared =
+                self.volume.strongest_lock(&file, locker.owner, &range) == Some(LockMode::Shared);
             if is_shared {
                 self.unlock(&file, locker.owner, range.clone(), None).await?;
             }
         }
 
-        // `Volume::lock` only strengthens the owner's locks. The second call performs a downgrade, if this is one.
+        // `Volume::lock` only strengthens the owner's locks. The second call performs a downgrade,
+        // if this is one.
         self.volume.lock(&file, locker, &locker.lock(range.clone(), mode), waits).await?;
         self.unlock(&file, locker.owner, range, Some(mode)).await
     }
@@ -55,7 +60,11 @@ impl FileSystem {
     /// Returns a lock that conflicts with the requested one: `F_GETLK`.
     ///
     /// A lock on another machine is reported with process id zero.
-    pub async fn find_conflict(&self, handle: HandleNumber, request: LockRequest) -> Result<Option<Lock>, Errno> {
+    pub async fn find_conflict(
+        &self,
+        handle: HandleNumber,
+        request: LockRequest,
+    ) -> Result<Option<Lock>, Errno> {
         let file = self.volume.file(handle)?;
         let locker = self.locker(handle, &file, &request)?;
         let lock = locker.lock(request.range, request.mode.ok_or(Errno::INVAL)?);
@@ -97,13 +106,18 @@ impl FileSystem {
     /// Like [`FileSystem::session`], but also considers the locks on the handle's file.
     ///
     /// This covers the pages of a mapping, which the kernel writes without naming a process.
-    pub(super) fn session_through(&self, handle: HandleNumber, file: &OpenFile) -> Result<Option<SessionId>, Errno> {
+    pub(super) fn session_through(
+        &self,
+        handle: HandleNumber,
+        file: &OpenFile,
+    ) -> Result<Option<SessionId>, Errno> {
         Ok(self.session()?.or(self.volume.session_of_handle(file, handle)?))
     }
 
     /// Records in the session that a change through a handle failed with `EIO`.
     ///
-    /// The program cannot tell what was stored, so its locks must not be restored if the session expires.
+    /// The program cannot tell what was stored, so its locks must not be restored if the session
+    /// expires.
     pub(super) fn handle_failure(&self, handle: HandleNumber, file: &OpenFile, error: Errno) {
         if error == Errno::IO {
             self.volume.record_failure(self.session_through(handle, file).ok().flatten());
@@ -133,7 +147,12 @@ impl FileSystem {
     }
 
     /// Checks a request's range, and describes who is taking the lock.
-    fn locker(&self, handle: HandleNumber, file: &OpenFile, request: &LockRequest) -> Result<Locker, Errno> {
+    fn locker(
+        &self,
+        handle: HandleNumber,
+        file: &OpenFile,
+        request: &LockRequest,
+    ) -> Result<Locker, Errno> {
         if request.range.is_empty() || request.range.end > Lock::WHOLE_FILE.end {
             return Err(Errno::INVAL);
         }

@@ -29,7 +29,12 @@ pub struct LiveInodes {
 
 impl LiveInodes {
     pub fn new(root: InodeId, past: PastIds) -> Arc<LiveInodes> {
-        Arc::new(LiveInodes { root, names: Mutex::default(), inodes: Mutex::default(), past: Mutex::new(past) })
+        Arc::new(LiveInodes {
+            root,
+            names: Mutex::default(),
+            inodes: Mutex::default(),
+            past: Mutex::new(past),
+        })
     }
 
     /// Returns the mounted directory.
@@ -80,7 +85,13 @@ impl LiveInodes {
     fn insert(self: &Arc<Self>, id: InodeId, state: InodeState) -> Arc<Inode> {
         let live = Arc::clone(self);
         let reading = Semaphore::new(FILE_READS_BYTES_MAX);
-        let inode = Arc::new(Inode { id, state: Mutex::new(state), reading, writing: Arc::default(), live });
+        let inode = Arc::new(Inode {
+            id,
+            state: Mutex::new(state),
+            reading,
+            writing: Arc::default(),
+            live,
+        });
 
         self.inodes.lock().insert(id, Arc::downgrade(&inode));
         inode
@@ -121,7 +132,12 @@ impl LiveInodes {
     /// Returns the names of the files in a directory that the cluster does not know yet, sorted.
     pub fn new_files(&self, directory: InodeId) -> Vec<OsString> {
         let is_new = |id| self.get(id).is_some_and(|inode| inode.is_local());
-        self.names.lock().entries(directory).filter(|(_, id)| is_new(*id)).map(|(name, _)| name.to_owned()).collect()
+        self.names
+            .lock()
+            .entries(directory)
+            .filter(|(_, id)| is_new(*id))
+            .map(|(name, _)| name.to_owned())
+            .collect()
     }
 
     /// Returns the file with this name if the cluster does not know it yet.
@@ -134,11 +150,15 @@ impl LiveInodes {
         let inode = self.id_of(entry);
         let names = self.names.lock();
 
-        // Allow twice the cache time, because the kernel starts its timer only when it gets the reply.
+        // Allow twice the cache time, because the kernel starts its timer only when it gets the
+        // reply.
         let is_cached = |other| {
-            names.seen_at(other).is_some_and(|seen_at| seen_at <= asked_at && asked_at < seen_at + 2 * CACHE_TIME)
+            names
+                .seen_at(other)
+                .is_some_and(|seen_at| seen_at <= asked_at && asked_at < seen_at + 2 * CACHE_TIME)
         };
-        let mut siblings = names.of(inode).filter(|other| other.directory == name.directory && *other != name);
+        let mut siblings =
+            names.of(inode).filter(|other| other.directory == name.directory && *other != name);
 
         FoundName {
             inode,
@@ -149,7 +169,8 @@ impl LiveInodes {
 
     /// Caches the result of a lookup, sent at `asked_at`, and returns the name's inode.
     ///
-    /// `entry` is `None` if the name did not exist. If the cache is newer than the result, the cache wins.
+    /// `entry` is `None` if the name did not exist. If the cache is newer than the result, the
+    /// cache wins.
     pub fn enter(
         self: &Arc<Self>,
         name: &EntryName,
@@ -174,7 +195,8 @@ impl LiveInodes {
         }
 
         let inode = self.get_or_create(entry, asked_at);
-        let directory_access = self.get(name.directory).map_or(Access::NONE, |directory| directory.access());
+        let directory_access =
+            self.get(name.directory).map_or(Access::NONE, |directory| directory.access());
         inode.state.lock().handle_named(name, entry, directory_access, asked_at);
 
         // An inode without hard links has only this name, so forget its older ones.
@@ -202,7 +224,8 @@ impl LiveInodes {
 
     /// Returns true if the entry's inode was unlinked or moved after `asked_at`.
     ///
-    /// The kernel must not get such an entry, because it would move a directory back to its old name.
+    /// The kernel must not get such an entry, because it would move a directory back to its old
+    /// name.
     pub fn is_obsolete(&self, name: &EntryName, entry: &ListEntry, asked_at: Instant) -> bool {
         let Some(inode) = self.get(self.id_of(entry)) else { return false };
         if self.is_newer(name, asked_at) {
@@ -211,7 +234,8 @@ impl LiveInodes {
 
         let names = self.names.lock();
         let state = inode.state.lock();
-        let has_moved = state.is_directory() && names.of(inode.id).any(|other| names.is_newer(other, asked_at));
+        let has_moved =
+            state.is_directory() && names.of(inode.id).any(|other| names.is_newer(other, asked_at));
         state.is_unlinked_since(asked_at) || has_moved
     }
 
@@ -221,8 +245,10 @@ impl LiveInodes {
     pub fn record_name(&self, name: EntryName, inode: Option<&Inode>, time: Option<FileTime>) {
         let now = Instant::now();
         if let Some(directory) = self.get(name.directory) {
-            // A new file has been visible in this mount since its creation, so the directory's times already reflect it.
-            let is_shown = inode.is_some_and(|inode| self.names.lock().get(&name) == Some(inode.id));
+            // A new file has been visible in this mount since its creation, so the directory's
+            // times already reflect it.
+            let is_shown =
+                inode.is_some_and(|inode| self.names.lock().get(&name) == Some(inode.id));
             directory.state.lock().handle_stored_entry(time, is_shown, now);
         }
 
@@ -251,7 +277,12 @@ impl LiveInodes {
     }
 
     /// Creates the inode of a new file, under a name that the cluster does not know yet.
-    pub fn create_named(self: &Arc<Self>, name: EntryName, state: InodeState, now: Instant) -> Arc<Inode> {
+    pub fn create_named(
+        self: &Arc<Self>,
+        name: EntryName,
+        state: InodeState,
+        now: Instant,
+    ) -> Arc<Inode> {
         let inode = self.create(state);
         self.names.lock().insert(name, inode.id, now);
         inode
@@ -275,7 +306,13 @@ impl LiveInodes {
     }
 
     /// Answers a lookup from a recent listing, if that is safe. See [`NameTable::take_listed`].
-    pub fn guess(&self, name: &EntryName, thread: u32, is_unchecked: bool, now: Instant) -> Option<Arc<Inode>> {
+    pub fn guess(
+        &self,
+        name: &EntryName,
+        thread: u32,
+        is_unchecked: bool,
+        now: Instant,
+    ) -> Option<Arc<Inode>> {
         let id = self.names.lock().take_listed(name, thread, is_unchecked, now)?;
         self.get(id).filter(|inode| inode.state.lock().can_be_guessed(now))
     }

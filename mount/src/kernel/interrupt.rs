@@ -1,4 +1,5 @@
-//! Passes the kernel's interrupts to the requests that wait for locks. Any signal ends such a wait, as on a local disk.
+//! Passes the kernel's interrupts to the requests that wait for locks. Any signal ends such a wait,
+//! as on a local disk.
 
 use fuser::RequestId;
 use parking_lot::Mutex;

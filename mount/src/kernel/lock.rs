@@ -11,14 +11,26 @@ use std::ops::RangeInclusive;
 pub const WHOLE_FILE: RangeInclusive<u64> = 0..=Lock::WHOLE_FILE.end - 1;
 
 /// Converts the kernel's lock request. `mode` is `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
-pub fn request(kind: LockKind, owner: LockOwner, offsets: RangeInclusive<u64>, mode: i32, waits: bool) -> LockRequest {
+pub fn request(
+    kind: LockKind,
+    owner: LockOwner,
+    offsets: RangeInclusive<u64>,
+    mode: i32,
+    waits: bool,
+) -> LockRequest {
     let mode = match mode {
         libc::F_RDLCK => Some(LockMode::Shared),
         libc::F_WRLCK => Some(LockMode::Exclusive),
         _ => None,
     };
 
-    LockRequest { kind, owner: owner.0, mode, range: *offsets.start()..offsets.end().saturating_add(1), waits }
+    LockRequest {
+        kind,
+        owner: owner.0,
+        mode,
+        range: *offsets.start()..offsets.end().saturating_add(1),
+        waits,
+    }
 }
 
 impl Reply<Option<Lock>> for ReplyLock {

@@ -1,6 +1,7 @@
 //! Polls briefly for the next request of the kernel, before the thread goes to sleep.
 //!
-//! `ls -l` makes three requests for each name, a few microseconds apart. Waking this thread for each costs more than serving it.
+//! `ls -l` makes three requests for each name, a few microseconds apart. Waking this thread for
+//! each costs more than serving it.
 
 use crate::limit::{POLLING_PAUSE_REQUESTS, POLLING_TIME};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -25,8 +26,10 @@ impl RequestPoller {
 
     /// Polls until the device has a request, for at most [`POLLING_TIME`].
     pub fn poll(&self) {
-        let is_paused =
-            self.paused.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok();
+        let is_paused = self
+            .paused
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1))
+            .is_ok();
         if is_paused {
             return;
         }
@@ -62,6 +65,8 @@ mod tests {
         assert_eq!(poll(0), POLLING_PAUSE_REQUESTS);
 
         kernel.write_all(b"request").unwrap();
-        assert!((0..=POLLING_PAUSE_REQUESTS).map(poll).eq((0..POLLING_PAUSE_REQUESTS).rev().chain([0])));
+        assert!(
+            (0..=POLLING_PAUSE_REQUESTS).map(poll).eq((0..POLLING_PAUSE_REQUESTS).rev().chain([0]))
+        );
     }
 }

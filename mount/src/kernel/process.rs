@@ -1,4 +1,5 @@
-//! Reads information about calling processes from `/proc`. A FUSE request contains only a thread id.
+//! Reads information about calling processes from `/proc`. A FUSE request contains only a thread
+//! id.
 
 use crate::limit::{ANCESTORS_MAX, CACHE_TIME, THREADS_MAX};
 use crate::{InodeNumber, ProcessTree};
@@ -43,11 +44,15 @@ impl ProcessCache {
     /// Returns a thread's cache entry, and reads it from `/proc` on a miss.
     fn facts(&self, thread: u32) -> MappedMutexGuard<'_, ThreadFacts> {
         let mut cache = self.0.lock();
-        if cache.threads.len() >= THREADS_MAX || cache.cleared_at.is_none_or(|time| time.elapsed() >= CACHE_TIME) {
+        if cache.threads.len() >= THREADS_MAX
+            || cache.cleared_at.is_none_or(|time| time.elapsed() >= CACHE_TIME)
+        {
             *cache = KnownThreads { threads: BTreeMap::new(), cleared_at: Some(Instant::now()) };
         }
 
-        MutexGuard::map(cache, |cache| cache.threads.entry(thread).or_insert_with(|| read_facts(thread)))
+        MutexGuard::map(cache, |cache| {
+            cache.threads.entry(thread).or_insert_with(|| read_facts(thread))
+        })
     }
 }
 
@@ -65,18 +70,23 @@ impl ProcessTree for ProcessCache {
     }
 
     fn can_write(&self, process: u32, inode: InodeNumber, name: &[u8]) -> bool {
-        let Ok(descriptors) = std::fs::read_dir(format!("/proc/{process}/fd")) else { return false };
+        let Ok(descriptors) = std::fs::read_dir(format!("/proc/{process}/fd")) else {
+            return false;
+        };
 
         descriptors.flatten().any(|descriptor| {
-            // Compare the name too, because a file on another file system can have the same inode number.
-            let has_name = |path: PathBuf| path.file_name().is_some_and(|last| last.as_bytes() == name);
+            // Compare the name too, because a file on another file system can have the same inode
+            // number.
+            let has_name =
+                |path: PathBuf| path.file_name().is_some_and(|last| last.as_bytes() == name);
             if !std::fs::read_link(descriptor.path()).is_ok_and(has_name) {
                 return false;
             }
 
             let path = format!("/proc/{process}/fdinfo/{}", descriptor.file_name().display());
             let text = std::fs::read(path).unwrap_or_default();
-            let flags = field::<String>(&text, "flags:").and_then(|octal| i32::from_str_radix(&octal, 8).ok());
+            let flags = field::<String>(&text, "flags:")
+                .and_then(|octal| i32::from_str_radix(&octal, 8).ok());
             let is_writable = flags.is_some_and(|flags| flags & libc::O_ACCMODE != libc::O_RDONLY);
             field(&text, "ino:") == Some(inode.0) && is_writable
         })
@@ -86,7 +96,11 @@ impl ProcessTree for ProcessCache {
 /// Returns the supplementary groups of a thread.
 pub fn groups(thread: u32) -> Vec<u32> {
     let status = std::fs::read(format!("/proc/{thread}/status")).unwrap_or_default();
-    field::<String>(&status, "Groups:").unwrap_or_default().split(' ').filter_map(|id| id.parse().ok()).collect()
+    field::<String>(&status, "Groups:")
+        .unwrap_or_default()
+        .split(' ')
+        .filter_map(|id| id.parse().ok())
+        .collect()
 }
 
 /// Reads a thread's process and parent. Source: proc_pid_status(5).
@@ -98,12 +112,16 @@ fn read_facts(thread: u32) -> ThreadFacts {
 
 /// Reads the inode numbers of a process's open files.
 ///
-/// Source: proc_pid_fdinfo(5), which shows them since Linux 5.14. Unlike `stat` on a descriptor, this sends no request to the mount.
+/// Source: proc_pid_fdinfo(5), which shows them since Linux 5.14. Unlike `stat` on a descriptor,
+/// this sends no request to the mount.
 fn read_open(process: u32) -> OpenInodes {
-    let Ok(descriptors) = std::fs::read_dir(format!("/proc/{process}/fdinfo")) else { return OpenInodes::Hidden };
+    let Ok(descriptors) = std::fs::read_dir(format!("/proc/{process}/fdinfo")) else {
+        return OpenInodes::Hidden;
+    };
 
     // Skip unreadable entries: the process may close descriptors during the scan.
-    let texts = descriptors.flatten().filter_map(|descriptor| std::fs::read(descriptor.path()).ok());
+    let texts =
+        descriptors.flatten().filter_map(|descriptor| std::fs::read(descriptor.path()).ok());
     let inodes: BTreeSet<u64> = texts.filter_map(|text| field(&text, "ino:")).collect();
 
     if inodes.is_empty() { OpenInodes::Hidden } else { OpenInodes::Known(inodes) }
@@ -111,7 +129,9 @@ fn read_open(process: u32) -> OpenInodes {
 
 /// Parses the value on the line of a `/proc` file that starts with `name`.
 fn field<T: std::str::FromStr>(text: &[u8], name: &str) -> Option<T> {
-    String::from_utf8_lossy(text).lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+    String::from_utf8_lossy(text)
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
 }
 
 #[cfg(test)]
@@ -132,7 +152,10 @@ mod tests {
         let process = std::process::id();
         let file = tempfile::tempfile().unwrap();
 
-        assert_eq!(cache.ancestors(process).first().copied().unwrap_or(0), std::os::unix::process::parent_id());
+        assert_eq!(
+            cache.ancestors(process).first().copied().unwrap_or(0),
+            std::os::unix::process::parent_id()
+        );
         assert!(cache.has_open(process, InodeNumber(file.metadata().unwrap().ino())));
     }
 }

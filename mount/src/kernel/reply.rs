@@ -5,8 +5,9 @@ use crate::{Attributes, DirectoryPage, Entry, FileKind, HandleNumber, Opened, Sp
 use bytes::Bytes;
 use dfs_core::limit::COMPONENT_BYTES_MAX;
 use fuser::{
-    FileAttr, FileHandle, FileType, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
+    FileAttr, FileHandle, FileType, FopenFlags, Generation, INodeNo, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs,
+    ReplyWrite, ReplyXattr,
 };
 use rustix::io::Errno;
 
@@ -81,7 +82,11 @@ fn attributes(inode: Attributes) -> FileAttr {
         uid: inode.owner.user,
         gid: inode.owner.group,
         rdev: u32::try_from(inode.device).unwrap_or(0),
-        blksize: if inode.kind == FileKind::Directory { BLOCK_BYTES } else { REQUEST_BYTES_MAX as u32 },
+        blksize: if inode.kind == FileKind::Directory {
+            BLOCK_BYTES
+        } else {
+            REQUEST_BYTES_MAX as u32
+        },
         flags: 0,
     }
 }
@@ -117,7 +122,14 @@ fn send_entries(mut reply: ReplyDirectoryPlus, page: DirectoryPage) {
     page.fill(|next_offset, name, entry| {
         let cache_time = entry.name_valid.min(entry.attributes_valid);
         let attributes = attributes(entry.attributes);
-        reply.add(attributes.ino, next_offset, name, &cache_time, &attributes, Generation(entry.attributes.generation))
+        reply.add(
+            attributes.ino,
+            next_offset,
+            name,
+            &cache_time,
+            &attributes,
+            Generation(entry.attributes.generation),
+        )
     });
 
     reply.ok();
@@ -132,7 +144,16 @@ fn send_space(reply: ReplyStatfs, space: SpaceUse) {
     let free_files = space.free_files.unwrap_or(free);
     let files = space.files.saturating_add(free_files);
 
-    reply.statfs(total, free, free, files, free_files, BLOCK_BYTES, COMPONENT_BYTES_MAX as u32, BLOCK_BYTES);
+    reply.statfs(
+        total,
+        free,
+        free,
+        files,
+        free_files,
+        BLOCK_BYTES,
+        COMPONENT_BYTES_MAX as u32,
+        BLOCK_BYTES,
+    );
 }
 
 fn send_extended(reply: ReplyXattr, XattrValue { bytes, buffer_size }: XattrValue) {

@@ -4,16 +4,22 @@ use super::reply::XattrValue;
 use super::tasks::KernelRequests;
 use super::{lock, process};
 use crate::limit::REQUEST_BYTES_MAX;
-use crate::mount_point::{FAILED_STATUS, SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE, TASKS_ATTRIBUTE, describe_tasks};
-use crate::{AttributeRequest, Attributes, Caller, FileSystem, HandleNumber, InodeNumber, NewTime, WriteOrigin};
+use crate::mount_point::{
+    FAILED_STATUS, SOURCE_ATTRIBUTE, STATUS_ATTRIBUTE, TASKS_ATTRIBUTE, describe_tasks,
+};
+use crate::{
+    AttributeRequest, Attributes, Caller, FileSystem, HandleNumber, InodeNumber, NewTime,
+    WriteOrigin,
+};
 use dfs_client::SpanKind;
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::ACCESS_ACL;
 use dfs_core::wire::metadata::{ExtendedChange, FileOwner, LockKind};
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, INodeNo, InitFlags, KernelConfig, LockOwner,
-    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
-    ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
+    AccessFlags, BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, INodeNo, InitFlags,
+    KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs,
+    ReplyWrite, ReplyXattr, Request, RequestId, TimeOrNow, WriteFlags,
 };
 use rustix::io::Errno;
 use std::ffi::OsStr;
@@ -48,31 +54,40 @@ fn new_time(time: TimeOrNow) -> NewTime {
 }
 
 /// Clears an inode's set-group-ID bit, unless its group is one of the caller's `groups`.
-async fn clear_foreign_set_group_id(files: &FileSystem, inode: InodeNumber, groups: &[u32]) -> Result<(), Errno> {
+async fn clear_foreign_set_group_id(
+    files: &FileSystem,
+    inode: InodeNumber,
+    groups: &[u32],
+) -> Result<(), Errno> {
     let Attributes { mode, owner, .. } = files.attributes(inode).await?;
 
     if u32::from(mode) & libc::S_ISGID != 0 && !groups.contains(&owner.group) {
         let mode = Some(u32::from(mode) & !libc::S_ISGID);
-        files.set_attributes(inode, AttributeRequest { mode, ..AttributeRequest::default() }).await?;
+        files
+            .set_attributes(inode, AttributeRequest { mode, ..AttributeRequest::default() })
+            .await?;
     }
     Ok(())
 }
 
 impl Filesystem for KernelRequests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // Without `FUSE_AUTO_INVAL_DATA`, the kernel would serve cached pages for ever without asking.
+        // Without `FUSE_AUTO_INVAL_DATA`, the kernel would serve cached pages for ever without
+        // asking.
         let mut required_flags = InitFlags::FUSE_DO_READDIRPLUS
             | InitFlags::FUSE_ATOMIC_O_TRUNC
             | InitFlags::FUSE_AUTO_INVAL_DATA
             | InitFlags::FUSE_POSIX_LOCKS
             | InitFlags::FUSE_FLOCK_LOCKS;
 
-        // Leave access control lists off in a personal mount, because the kernel would then enforce modes too.
+        // Leave access control lists off in a personal mount, because the kernel would then enforce
+        // modes too.
         if !self.files.is_personal() {
             required_flags |= InitFlags::FUSE_POSIX_ACL;
         }
 
-        // `FUSE_HANDLE_KILLPRIV_V2` stops the kernel from asking for file capabilities before each write; our files never have any. In return, the mount must clear set-ID bits itself.
+        // `FUSE_HANDLE_KILLPRIV_V2` stops the kernel from asking for file capabilities before each
+        // write; our files never have any. In return, the mount must clear set-ID bits itself.
         let optional_flags = InitFlags::FUSE_HANDLE_KILLPRIV_V2
             | InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_CACHE_SYMLINKS
@@ -98,7 +113,13 @@ impl Filesystem for KernelRequests {
         self.spawn(async move { files.forget(inode(number), lookups) });
     }
 
-    fn getattr(&self, request: &Request, number: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
+    fn getattr(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        handle: Option<FileHandle>,
+        reply: ReplyAttr,
+    ) {
         self.serve(request, reply, async move |files| match handle {
             Some(handle) => files.attributes_of_open(inode(number), handle_number(handle)).await,
             None => files.attributes(inode(number)).await,
@@ -106,7 +127,9 @@ impl Filesystem for KernelRequests {
     }
 
     fn access(&self, request: &Request, number: INodeNo, mask: AccessFlags, reply: ReplyEmpty) {
-        self.serve(request, reply, async move |files| files.check_access(inode(number), mask.bits()).await);
+        self.serve(request, reply, async move |files| {
+            files.check_access(inode(number), mask.bits()).await
+        });
     }
 
     fn setattr(
@@ -128,15 +151,24 @@ impl Filesystem for KernelRequests {
         clears_set_id: bool,
         reply: ReplyAttr,
     ) {
-        // Treat an empty request as "clear the set-ID bits". The kernel sends one for `fallocate`, and for a `chown` without ids.
-        let is_empty = mode.or(user).or(group).is_none() && size.is_none() && accessed.or(modified).is_none();
+        // Treat an empty request as "clear the set-ID bits". The kernel sends one for `fallocate`,
+        // and for a `chown` without ids.
+        let is_empty =
+            mode.or(user).or(group).is_none() && size.is_none() && accessed.or(modified).is_none();
 
         self.change(request, clears_set_id || is_empty, reply, async move |files| {
             let accessed = accessed.map(new_time);
             let modified = modified.map(new_time);
 
-            let change =
-                AttributeRequest { mode, user, group, size, modified, accessed, handle: handle.map(handle_number) };
+            let change = AttributeRequest {
+                mode,
+                user,
+                group,
+                size,
+                modified,
+                accessed,
+                handle: handle.map(handle_number),
+            };
             files.set_attributes(inode(number), change).await
         });
     }
@@ -180,12 +212,16 @@ impl Filesystem for KernelRequests {
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
-        self.change(request, false, reply, async move |files| files.remove(inode(parent), name, false).await);
+        self.change(request, false, reply, async move |files| {
+            files.remove(inode(parent), name, false).await
+        });
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
-        self.change(request, false, reply, async move |files| files.remove(inode(parent), name, true).await);
+        self.change(request, false, reply, async move |files| {
+            files.remove(inode(parent), name, true).await
+        });
     }
 
     fn symlink(
@@ -204,9 +240,18 @@ impl Filesystem for KernelRequests {
         });
     }
 
-    fn link(&self, request: &Request, number: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn link(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        parent: INodeNo,
+        name: &OsStr,
+        reply: ReplyEntry,
+    ) {
         let name = name.to_owned();
-        self.change(request, false, reply, async move |files| files.link(inode(number), inode(parent), &name).await);
+        self.change(request, false, reply, async move |files| {
+            files.link(inode(number), inode(parent), &name).await
+        });
     }
 
     fn rename(
@@ -228,7 +273,9 @@ impl Filesystem for KernelRequests {
             if flags == RenameFlags::RENAME_EXCHANGE {
                 files.exchange(inode(old_parent), old_name, inode(new_parent), new_name).await
             } else if replaces || flags == RenameFlags::RENAME_NOREPLACE {
-                files.rename(inode(old_parent), old_name, inode(new_parent), new_name, replaces).await
+                files
+                    .rename(inode(old_parent), old_name, inode(new_parent), new_name, replaces)
+                    .await
             } else {
                 Err(Errno::INVAL)
             }
@@ -269,7 +316,14 @@ impl Filesystem for KernelRequests {
         });
     }
 
-    fn open(&self, request: &Request, number: INodeNo, flags: OpenFlags, clears_set_id: bool, reply: ReplyOpen) {
+    fn open(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        flags: OpenFlags,
+        clears_set_id: bool,
+        reply: ReplyOpen,
+    ) {
         let open = move |files: FileSystem| async move { files.open(inode(number), flags.0).await };
 
         if flags.0 & libc::O_TRUNC == 0 {
@@ -291,7 +345,9 @@ impl Filesystem for KernelRequests {
         reply: ReplyData,
     ) {
         let span = FileSpan { offset, length: length.into() };
-        self.serve(request, reply, async move |files| files.read(handle_number(handle), span).await);
+        self.serve(request, reply, async move |files| {
+            files.read(handle_number(handle), span).await
+        });
     }
 
     fn write(
@@ -309,16 +365,24 @@ impl Filesystem for KernelRequests {
         // Write a mapping's pages as thread 0, so that no signal interrupts the write.
         let is_from_mapping = kind.contains(WriteFlags::FUSE_WRITE_CACHE);
         let thread = if is_from_mapping { 0 } else { request.pid() };
-        let origin = if is_from_mapping { WriteOrigin::Mapping } else { WriteOrigin::Call(flags.0) };
+        let origin =
+            if is_from_mapping { WriteOrigin::Mapping } else { WriteOrigin::Call(flags.0) };
 
         let length = bytes.len() as u32;
         let Ok(bytes) = self.scope.run_request(|| self.files.receive(bytes)) else { return };
-        let Ok(process) = self.scope.run_request(|| self.processes.process_of(request.pid())) else { return };
+        let Ok(process) = self.scope.run_request(|| self.processes.process_of(request.pid()))
+        else {
+            return;
+        };
 
         let clears_set_id = kind.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let caller = Caller { process, thread, clears_set_id, umask: 0 };
         self.serve_thread(thread, reply, async move |files| {
-            files.called_by(caller).write(handle_number(handle), offset, bytes, origin).await.map(|()| length)
+            files
+                .called_by(caller)
+                .write(handle_number(handle), offset, bytes, origin)
+                .await
+                .map(|()| length)
         });
     }
 
@@ -335,7 +399,8 @@ impl Filesystem for KernelRequests {
         const PUNCH_HOLE: i32 = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
 
         self.change(request, false, reply, async move |files| match mode {
-            // Extend the file, although this reserves no space. After an error, the C library would write a byte into each block instead.
+            // Extend the file, although this reserves no space. After an error, the C library would
+            // write a byte into each block instead.
             0 => files.extend(handle_number(handle), offset + length).await,
             PUNCH_HOLE => files.punch_hole(handle_number(handle), offset..offset + length).await,
             _ => Err(Errno::OPNOTSUPP),
@@ -357,12 +422,25 @@ impl Filesystem for KernelRequests {
     ) {
         self.change(request, false, reply, async move |files| {
             files
-                .copy_range(handle_number(source), FileSpan { offset, length }, handle_number(target), target_offset)
+                .copy_range(
+                    handle_number(source),
+                    FileSpan { offset, length },
+                    handle_number(target),
+                    target_offset,
+                )
                 .await
         });
     }
 
-    fn lseek(&self, request: &Request, _: INodeNo, handle: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+    fn lseek(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: i64,
+        whence: i32,
+        reply: ReplyLseek,
+    ) {
         // The kernel sends only `SEEK_DATA` and `SEEK_HOLE`.
         let kind = if whence == libc::SEEK_DATA { SpanKind::Data } else { SpanKind::Hole };
         self.serve(request, reply, async move |files| {
@@ -370,12 +448,23 @@ impl Filesystem for KernelRequests {
         });
     }
 
-    fn flush(&self, request: &Request, _: INodeNo, handle: FileHandle, owner: LockOwner, reply: ReplyEmpty) {
-        self.serve(request, reply, async move |files| files.flush(handle_number(handle), owner.0).await);
+    fn flush(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        owner: LockOwner,
+        reply: ReplyEmpty,
+    ) {
+        self.serve(request, reply, async move |files| {
+            files.flush(handle_number(handle), owner.0).await
+        });
     }
 
     fn fsync(&self, request: &Request, _: INodeNo, handle: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.serve(request, reply, async move |files| files.synchronise(handle_number(handle)).await);
+        self.serve(request, reply, async move |files| {
+            files.synchronise(handle_number(handle)).await
+        });
     }
 
     fn release(
@@ -392,18 +481,45 @@ impl Filesystem for KernelRequests {
     }
 
     fn opendir(&self, request: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        self.change(request, false, reply, async move |files| files.open_directory(inode(number)).await);
+        self.change(request, false, reply, async move |files| {
+            files.open_directory(inode(number)).await
+        });
     }
 
-    fn readdirplus(&self, request: &Request, _: INodeNo, handle: FileHandle, offset: u64, reply: ReplyDirectoryPlus) {
-        self.serve(request, reply, async move |files| files.read_directory(handle_number(handle), offset).await);
+    fn readdirplus(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        reply: ReplyDirectoryPlus,
+    ) {
+        self.serve(request, reply, async move |files| {
+            files.read_directory(handle_number(handle), offset).await
+        });
     }
 
-    fn fsyncdir(&self, request: &Request, number: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.serve(request, reply, async move |files| files.synchronise_directory(inode(number)).await);
+    fn fsyncdir(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        _: FileHandle,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.serve(request, reply, async move |files| {
+            files.synchronise_directory(inode(number)).await
+        });
     }
 
-    fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+    fn releasedir(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        reply: ReplyEmpty,
+    ) {
         self.serve_thread(0, reply, async move |files| {
             files.release_directory(handle_number(handle));
             Ok(())
@@ -424,13 +540,20 @@ impl Filesystem for KernelRequests {
         _: u32,
         reply: ReplyEmpty,
     ) {
-        let change = attribute_name(name).map(|name| ExtendedChange { name, value: Some(value.to_vec()) });
+        let change =
+            attribute_name(name).map(|name| ExtendedChange { name, value: Some(value.to_vec()) });
         let must_exist = if flags == 0 { None } else { Some(flags & libc::XATTR_REPLACE != 0) };
 
-        // Setting an access control list clears the set-group-ID bit unless the caller is in the file's group, as chmod(2) does. The kernel leaves that to the file system.
-        let is_unprivileged = name == ACCESS_ACL && request.uid() != Some(0) && !self.files.is_personal();
-        let read_groups = || process::groups(request.pid()).into_iter().chain(request.gid()).collect::<Vec<u32>>();
-        let Ok(groups) = self.scope.run_request(|| is_unprivileged.then(read_groups)) else { return };
+        // Setting an access control list clears the set-group-ID bit unless the caller is in the
+        // file's group, as chmod(2) does. The kernel leaves that to the file system.
+        let is_unprivileged =
+            name == ACCESS_ACL && request.uid() != Some(0) && !self.files.is_personal();
+        let read_groups = || {
+            process::groups(request.pid()).into_iter().chain(request.gid()).collect::<Vec<u32>>()
+        };
+        let Ok(groups) = self.scope.run_request(|| is_unprivileged.then(read_groups)) else {
+            return;
+        };
 
         self.change(request, false, reply, async move |files| {
             if let Some(groups) = groups {
@@ -448,9 +571,17 @@ impl Filesystem for KernelRequests {
         });
     }
 
-    fn getxattr(&self, request: &Request, number: INodeNo, name: &OsStr, buffer_size: u32, reply: ReplyXattr) {
+    fn getxattr(
+        &self,
+        request: &Request,
+        number: INodeNo,
+        name: &OsStr,
+        buffer_size: u32,
+        reply: ReplyXattr,
+    ) {
         // The mount serves the `system.dfs.*` attributes itself.
-        let is_owner = request.uid().is_some_and(|user| user == 0 || user == self.files.owner().user);
+        let is_owner =
+            request.uid().is_some_and(|user| user == 0 || user == self.files.owner().user);
         if name == STATUS_ATTRIBUTE && is_owner {
             return self.serve(request, reply, async move |files| {
                 if files.has_failed() {
@@ -483,7 +614,10 @@ impl Filesystem for KernelRequests {
     fn listxattr(&self, request: &Request, number: INodeNo, buffer_size: u32, reply: ReplyXattr) {
         self.serve(request, reply, async move |files| {
             let names = files.extended_names(inode(number)).await?.into_iter();
-            Ok(XattrValue { bytes: names.flat_map(|name| (name + "\0").into_bytes()).collect(), buffer_size })
+            Ok(XattrValue {
+                bytes: names.flat_map(|name| (name + "\0").into_bytes()).collect(),
+                buffer_size,
+            })
         });
     }
 
@@ -500,7 +634,9 @@ impl Filesystem for KernelRequests {
         reply: ReplyLock,
     ) {
         let lock = lock::request(LockKind::Record, owner, first..=last, mode, false);
-        self.serve(request, reply, async move |files| files.find_conflict(handle_number(handle), lock).await);
+        self.serve(request, reply, async move |files| {
+            files.find_conflict(handle_number(handle), lock).await
+        });
     }
 
     fn setlk(

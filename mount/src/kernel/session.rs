@@ -51,7 +51,8 @@ impl Mount {
         poller.connect(session.as_fd().try_clone_to_owned().map_err(MountError::Kernel)?);
         let unmounter = session.unmount_callable();
 
-        let cache = Arc::new(FuseCache { notifier: session.notifier(), is_served: AtomicBool::new(true) });
+        let cache =
+            Arc::new(FuseCache { notifier: session.notifier(), is_served: AtomicBool::new(true) });
         files.connect(cache.clone());
         if let Some(mount_point) = MountPoint::find(&path) {
             mount_point.raise_read_ahead();
@@ -80,8 +81,8 @@ impl Mount {
 
     /// Unmounts the directory, even if it is in use, and stores all pending changes.
     ///
-    /// A failed mount stays mounted, so that programs get errors and do not write to the local directory below it. Its
-    /// process must then exit, which fails all calls that still wait.
+    /// A failed mount stays mounted, so that programs get errors and do not write to the local
+    /// directory below it. Its process must then exit, which fails all calls that still wait.
     ///
     /// # Errors
     /// The mount has failed, or changes of some files could not be stored. The log names them.

@@ -1,7 +1,8 @@
-//! Runs each kernel request in its own task, which sends the reply. Signals can interrupt these tasks.
+//! Runs each kernel request in its own task, which sends the reply. Signals can interrupt these
+//! tasks.
 //!
-//! A panic drops the request's reply, and `fuser` sends `EIO` for a dropped reply. Work that precedes the task and
-//! could panic runs in [`Scope::run_request`], so that the thread survives.
+//! A panic drops the request's reply, and `fuser` sends `EIO` for a dropped reply. Work that
+//! precedes the task and could panic runs in [`Scope::run_request`], so that the thread survives.
 
 use super::interrupt::InterruptTable;
 use super::polling::RequestPoller;
@@ -13,8 +14,10 @@ use fuser::{ReplyEmpty, Request};
 use rustix::io::Errno;
 use std::sync::{Arc, Once};
 
-const UNKNOWN_PROCESS: &str = "a program outside of this PID namespace takes locks; if it loses one, only the descriptor with \
-    that lock fails, and its other changes go on; run the mount in the namespace of the host to fence whole processes";
+const UNKNOWN_PROCESS: &str = "a program outside of this PID namespace takes locks; if it loses \
+                               one, only the descriptor with that lock fails, and its other \
+                               changes go on; run the mount in the namespace of the host to fence \
+                               whole processes";
 
 /// Dispatches FUSE requests to the [`FileSystem`].
 pub struct KernelRequests {
@@ -74,7 +77,10 @@ impl KernelRequests {
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
-        let Ok(process) = self.scope.run_request(|| self.processes.process_of(request.pid())) else { return };
+        let Ok(process) = self.scope.run_request(|| self.processes.process_of(request.pid()))
+        else {
+            return;
+        };
         let caller = Caller { process, thread: request.pid(), clears_set_id, umask: 0 };
 
         self.serve(request, reply, |files| operation(files.called_by(caller)));
@@ -90,11 +96,19 @@ impl KernelRequests {
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
-        self.change(request, false, reply, |files| operation(files.called_by(Caller { umask, ..files.caller() })));
+        self.change(request, false, reply, |files| {
+            operation(files.called_by(Caller { umask, ..files.caller() }))
+        });
     }
 
     /// Like [`KernelRequests::change`], for a lock. Any signal interrupts a request that waits.
-    pub(super) fn serve_lock(&self, request: &Request, handle: HandleNumber, lock: LockRequest, reply: ReplyEmpty) {
+    pub(super) fn serve_lock(
+        &self,
+        request: &Request,
+        handle: HandleNumber,
+        lock: LockRequest,
+        reply: ReplyEmpty,
+    ) {
         if request.pid() == 0 && lock.mode.is_some() {
             self.has_warned.call_once(|| tracing::warn!("{UNKNOWN_PROCESS}"));
         }
@@ -119,7 +133,8 @@ impl KernelRequests {
     ) where
         F: Future<Output = Result<T, Errno>> + Send + 'static,
     {
-        let operation = Box::pin(operation(self.files.called_by(Caller { thread, ..Caller::default() })));
+        let operation =
+            Box::pin(operation(self.files.called_by(Caller { thread, ..Caller::default() })));
 
         self.spawn(async move {
             let outcome = tokio::select! {

@@ -40,7 +40,8 @@ impl InodeState {
     /// Adopts the access rights and restrictions in a reply.
     pub fn handle_rules(&mut self, reply: &FoundEntry) {
         // Keep the seal of a directory or a draft, because neither can leave its versioned bucket.
-        let stays_sealed = self.access.is_sealed && (self.is_directory() || self.lifecycle.is_versioned());
+        let stays_sealed =
+            self.access.is_sealed && (self.is_directory() || self.lifecycle.is_versioned());
 
         self.access = Access {
             rights: reply.rights,

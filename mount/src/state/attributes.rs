@@ -8,8 +8,8 @@ use dfs_client::{FileTarget, InodeId};
 use dfs_core::limit::LARGE_ATTRIBUTES_BYTES_MAX;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    ACCESS_ACL, Acl, AttributeChange, ChangeOwner, DEFAULT_ACL, ExtendedAttributes, ExtendedChange, FileAttributes,
-    FileMode, FileOwner, FileType, ListEntry, posix_mode,
+    ACCESS_ACL, Acl, AttributeChange, ChangeOwner, DEFAULT_ACL, ExtendedAttributes, ExtendedChange,
+    FileAttributes, FileMode, FileOwner, FileType, ListEntry, posix_mode,
 };
 use rustix::io::Errno;
 use std::time::Duration;
@@ -101,7 +101,12 @@ impl CachedAttributes {
     }
 
     /// Adopts the attributes and the ctime in a reply.
-    pub(super) fn adopt(&mut self, stored: FileAttributes, extended: &ExtendedAttributes, changed: FileTime) {
+    pub(super) fn adopt(
+        &mut self,
+        stored: FileAttributes,
+        extended: &ExtendedAttributes,
+        changed: FileTime,
+    ) {
         self.stored = stored;
         self.extended = extended.clone();
         self.changed = changed;
@@ -160,10 +165,12 @@ impl InodeState {
         };
 
         let hides_set_id = !self.is_directory() && !ownership.allows_set_id(attributes.owner);
-        let mode = self.shown_mode().map(|mode| if hides_set_id { mode.without_set_id() } else { mode });
+        let mode =
+            self.shown_mode().map(|mode| if hides_set_id { mode.without_set_id() } else { mode });
 
         let size = self.size();
-        let data_bytes = self.base().map_or(0, |base| base.info.data_bytes) + self.pending.dirty().data_bytes();
+        let data_bytes =
+            self.base().map_or(0, |base| base.info.data_bytes) + self.pending.dirty().data_bytes();
 
         Attributes {
             generation: self.links.removals(),
@@ -184,10 +191,12 @@ impl InodeState {
 
     /// Returns how long the kernel may cache the attributes.
     fn kernel_cache_time(&self) -> Duration {
-        // Do not cache attributes that can change unnoticed by the kernel: a write clears set-ID bits, and a commit changes a directory's times.
+        // Do not cache attributes that can change unnoticed by the kernel: a write clears set-ID
+        // bits, and a commit changes a directory's times.
         let may_change = self.has_set_id() || (self.is_directory() && self.attributes.is_touched());
 
-        // Do not cache the size of an open file that was rolled back. The kernel would report an early end of file.
+        // Do not cache the size of an open file that was rolled back. The kernel would report an
+        // early end of file.
         let has_older_size = self.handles.is_open() && self.is_rolled_back();
 
         if may_change || has_older_size || self.is_expired() { Duration::ZERO } else { CACHE_TIME }
@@ -220,7 +229,8 @@ impl InodeState {
 
     /// Returns true if this is a file with set-ID bits that grant privileges.
     pub fn has_set_id(&self) -> bool {
-        !self.is_directory() && self.shown_attributes().mode.is_some_and(|mode| mode != mode.unprivileged())
+        !self.is_directory()
+            && self.shown_attributes().mode.is_some_and(|mode| mode != mode.unprivileged())
     }
 
     /// Gives a new file the access control list that the cluster will give it.
@@ -232,7 +242,8 @@ impl InodeState {
         {
             default.inherited(mode).assign(stored, extended);
 
-            // Keep the mode that stat(2) shows. The commit must send that mode, and the cluster derives the stored one from it.
+            // Keep the mode that stat(2) shows. The commit must send that mode, and the cluster
+            // derives the stored one from it.
             self.attributes.stored.mode = self.shown_mode();
         }
     }
@@ -241,7 +252,10 @@ impl InodeState {
     ///
     /// That requires a list without a mask, and an unstored file without extended attributes.
     pub fn mode_for_acl(&self, acl: &Acl) -> Option<FileMode> {
-        if acl.mask.is_some() || !self.lifecycle.is_local() || !self.attributes.extended.0.is_empty() {
+        if acl.mask.is_some()
+            || !self.lifecycle.is_local()
+            || !self.attributes.extended.0.is_empty()
+        {
             return None;
         }
 
@@ -252,7 +266,8 @@ impl InodeState {
     /// Returns true if the pending changes must be stored before this change of attributes.
     pub fn must_store_before(&self, change: AttributeChange) -> bool {
         if self.lifecycle.is_shared() {
-            // A later commit of writes would undo the change: it sets the time again, and clears set-ID bits.
+            // A later commit of writes would undo the change: it sets the time again, and clears
+            // set-ID bits.
             let sets_id = change.mode.is_some_and(|mode| mode != mode.without_set_id());
             self.lifecycle.is_local() || change.modified.is_some() || sets_id
         } else {
@@ -263,9 +278,14 @@ impl InodeState {
     }
 
     /// Converts an update to a change. The cached owner supplies a missing user or group.
-    pub fn complete_update(&self, update: AttributeUpdate, default_owner: FileOwner) -> AttributeChange {
+    pub fn complete_update(
+        &self,
+        update: AttributeUpdate,
+        default_owner: FileOwner,
+    ) -> AttributeChange {
         let owner = self.shown_attributes().owner;
-        let update = AttributeUpdate { needs_owner: update.needs_owner && owner.is_none(), ..update };
+        let update =
+            AttributeUpdate { needs_owner: update.needs_owner && owner.is_none(), ..update };
 
         match update.owner_change(FileTarget::Inode(self.id), default_owner) {
             Some(request) => request.completed(owner),
@@ -282,7 +302,8 @@ impl InodeState {
         extended_change: Option<&ExtendedChange>,
         default_owner: FileOwner,
     ) -> Result<Option<InodeId>, Errno> {
-        let mut attributes = self.complete_update(update, default_owner).apply(self.attributes.stored);
+        let mut attributes =
+            self.complete_update(update, default_owner).apply(self.attributes.stored);
         let mut extended = self.attributes.extended.clone();
         if let Some(change) = extended_change {
             change.apply(&mut attributes, &mut extended).map_err(|_| Errno::INVAL)?;
@@ -315,9 +336,12 @@ impl InodeState {
 
     /// Updates this directory's times after this mount changed an entry in the cluster.
     ///
-    /// `time` is the new ctime of the entry's file. The cluster gives the directory the same time, unless it already has a later one. Adopting it saves a request after each change.
+    /// `time` is the new ctime of the entry's file. The cluster gives the directory the same time,
+    /// unless it already has a later one. Adopting it saves a request after each change.
     ///
-    /// `is_shown` is true if the directory's visible times already reflect the entry. An earlier `time` is then ignored, because files that are written concurrently are stored in any order. The next refresh advances the times by a few nanoseconds.
+    /// `is_shown` is true if the directory's visible times already reflect the entry. An earlier
+    /// `time` is then ignored, because files that are written concurrently are stored in any order.
+    /// The next refresh advances the times by a few nanoseconds.
     pub fn handle_stored_entry(&mut self, time: Option<FileTime>, is_shown: bool, now: Instant) {
         self.freshness.handle_entry_change(now);
         match time {

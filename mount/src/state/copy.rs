@@ -4,7 +4,9 @@ use super::InodeState;
 use dfs_client::Revision;
 use dfs_core::range::FileSpan;
 use dfs_core::time::FileTime;
-use dfs_core::wire::metadata::{AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, RangeSource};
+use dfs_core::wire::metadata::{
+    AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, RangeSource,
+};
 
 /// The source and the destination of a copy.
 #[derive(Clone, Copy, Debug)]
@@ -19,23 +21,39 @@ pub struct CopiedRange {
 impl InodeState {
     /// Returns the stored revision that contains a range, unless the range has pending changes.
     pub fn revision_with(&self, span: FileSpan) -> Option<Revision> {
-        let is_unchanged = matches!(self.pending.dirty().first_part(span), (part, None) if part == span);
+        let is_unchanged =
+            matches!(self.pending.dirty().first_part(span), (part, None) if part == span);
 
         if is_unchanged { self.base().map(|base| base.info.revision()) } else { None }
     }
 
     /// Plans a copy into this file. Returns `None` if the file must be stored first.
-    pub fn plan_copy(&self, CopiedRange { source, offset, to }: CopiedRange, now: FileTime) -> Option<Commit<()>> {
+    pub fn plan_copy(
+        &self,
+        CopiedRange { source, offset, to }: CopiedRange,
+        now: FileTime,
+    ) -> Option<Commit<()>> {
         let file = &self.file()?.info;
-        let attributes =
-            self.pending.attributes().then(AttributeChange { modified: Some(now), ..AttributeChange::default() });
+        let attributes = self
+            .pending
+            .attributes()
+            .then(AttributeChange { modified: Some(now), ..AttributeChange::default() });
 
-        // Expect the current revision, so that a copy that timed out but arrives late cannot overwrite newer writes.
-        let empty_commit = Commit::whole(CommitTarget::Inode(self.id), Expect::Revision(file.revision()), 0);
-        let copy = Commit { base: Some(source), attributes, size: self.size().max(to.end()), ..empty_commit };
+        // Expect the current revision, so that a copy that timed out but arrives late cannot
+        // overwrite newer writes.
+        let empty_commit =
+            Commit::whole(CommitTarget::Inode(self.id), Expect::Revision(file.revision()), 0);
+        let copy = Commit {
+            base: Some(source),
+            attributes,
+            size: self.size().max(to.end()),
+            ..empty_commit
+        };
 
-        // A copy into an empty file, as by `cp`, needs no edit. The file is then as cheap to read as its source.
-        let fills_empty_file = self.size() == 0 && !self.is_frozen() && offset == 0 && to.offset == 0;
+        // A copy into an empty file, as by `cp`, needs no edit. The file is then as cheap to read
+        // as its source.
+        let fills_empty_file =
+            self.size() == 0 && !self.is_frozen() && offset == 0 && to.offset == 0;
         if fills_empty_file {
             return Some(copy);
         }

@@ -1,8 +1,10 @@
-//! Decides how a file in a bucket with versioning is stored. The cluster never changes the bytes of such a file.
+//! Decides how a file in a bucket with versioning is stored. The cluster never changes the bytes of
+//! such a file.
 //!
-//! Programs write a *draft*. `close` and `fsync` *publish* it: one commit gives its name to a new inode with the whole content.
-//! A draft that must be stored earlier, for example to free memory, is *staged* in an inode without a name. So no version has
-//! only a part of what a program has written.
+//! Programs write a *draft*. `close` and `fsync` *publish* it: one commit gives its name to a new
+//! inode with the whole content. A draft that must be stored earlier, for example to free memory,
+//! is *staged* in an inode without a name. So no version has only a part of what a program has
+//! written.
 
 use super::{Draft, DraftBase, DraftOrigin, InodeState, Lifecycle};
 use crate::names::EntryName;
@@ -13,7 +15,12 @@ use tokio::time::Instant;
 
 impl InodeState {
     /// Prepares a sealed file for a writer, which must empty it unless it already is a draft.
-    pub fn prepare_draft(&mut self, name: Option<EntryName>, truncates: bool, is_locked: bool) -> Result<(), Errno> {
+    pub fn prepare_draft(
+        &mut self,
+        name: Option<EntryName>,
+        truncates: bool,
+        is_locked: bool,
+    ) -> Result<(), Errno> {
         if self.lifecycle.is_draft() {
             return Ok(());
         }
@@ -35,7 +42,8 @@ impl InodeState {
     ///
     /// `is_name_taken` is true if another client has created the same name in the meantime.
     pub fn handle_draft_adjusted(&mut self, is_name_taken: bool) {
-        let origin = if is_name_taken { DraftOrigin::Changed } else { DraftOrigin::CreatedAndAdjusted };
+        let origin =
+            if is_name_taken { DraftOrigin::Changed } else { DraftOrigin::CreatedAndAdjusted };
         self.lifecycle.set_draft_origin(origin);
     }
 
@@ -80,8 +88,13 @@ impl InodeState {
             None => (CommitTarget::Nameless(self.links.parent(), new_inode), Expect::Any),
         };
 
-        // Name the base even if it is empty, because the new inode gets its extended attributes from it.
-        let base = if self.pending.replaces() { None } else { self.file().map(|file| file.info.revision()) };
+        // Name the base even if it is empty, because the new inode gets its extended attributes
+        // from it.
+        let base = if self.pending.replaces() {
+            None
+        } else {
+            self.file().map(|file| file.info.revision())
+        };
         Some(Commit { target, expect, base, ..template.clone() })
     }
 
@@ -90,9 +103,11 @@ impl InodeState {
         let CommitTarget::Path(_, new_inode) = &mut commit.target else { return };
         let attributes = &mut new_inode.attributes;
 
-        // Omit the mode and the owner, so that the cluster copies them from the old version. That drops set-ID bits, so send both explicitly if the file has such bits and neither has changed.
-        let is_unchanged =
-            attributes.mode == old_version.attributes.mode && attributes.owner == old_version.attributes.owner;
+        // Omit the mode and the owner, so that the cluster copies them from the old version. That
+        // drops set-ID bits, so send both explicitly if the file has such bits and neither has
+        // changed.
+        let is_unchanged = attributes.mode == old_version.attributes.mode
+            && attributes.owner == old_version.attributes.owner;
         let keeps_set_id = self.has_set_id() && is_unchanged;
         if !keeps_set_id {
             attributes.mode = None;
@@ -103,7 +118,9 @@ impl InodeState {
 
     /// Turns a published or abandoned draft into a plain file once it has no writers.
     pub fn end_unused_draft(&mut self, now: Instant) {
-        if self.handles.has_writers() || !matches!(self.lifecycle, Lifecycle::Published(..) | Lifecycle::Abandoned(_)) {
+        if self.handles.has_writers()
+            || !matches!(self.lifecycle, Lifecycle::Published(..) | Lifecycle::Abandoned(_))
+        {
             return;
         }
 

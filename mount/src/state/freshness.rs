@@ -1,6 +1,7 @@
 //! Decides how long an inode's cached state is valid, and which replies are too old to replace it.
 //!
-//! A reply's age is measured from the time at which its request was sent, which is called `asked_at`.
+//! A reply's age is measured from the time at which its request was sent, which is called
+//! `asked_at`.
 
 use super::{InodeState, Validity};
 use crate::limit::CACHE_TIME;
@@ -99,7 +100,8 @@ impl Freshness {
 impl InodeState {
     /// Returns true if `stat` must ask the cluster.
     pub fn needs_refresh(&self, now: Instant) -> bool {
-        let is_old = self.freshness.refreshed_at.is_none_or(|asked_at| now >= asked_at + CACHE_TIME);
+        let is_old =
+            self.freshness.refreshed_at.is_none_or(|asked_at| now >= asked_at + CACHE_TIME);
         is_old && !self.has_private_changes() && !self.is_removed_directory()
     }
 
@@ -110,7 +112,8 @@ impl InodeState {
 
     /// Returns true if `open` needs no request, because its lookup just confirmed the content.
     pub fn is_confirmed(&self, now: Instant) -> bool {
-        let is_recent = self.freshness.confirmed_at.is_some_and(|asked_at| now < asked_at + CACHE_TIME);
+        let is_recent =
+            self.freshness.confirmed_at.is_some_and(|asked_at| now < asked_at + CACHE_TIME);
         let is_trusted = self.freshness.confirmed_at > self.freshness.doubted_until;
         self.lifecycle.is_local() || (is_recent && is_trusted)
     }
@@ -140,10 +143,16 @@ impl InodeState {
     }
 
     /// Adopts the state that this file had when its lock was granted.
-    pub fn handle_locked(&mut self, entry: Option<&ListEntry>, asked_at: Instant, now: Instant) -> Validity {
+    pub fn handle_locked(
+        &mut self,
+        entry: Option<&ListEntry>,
+        asked_at: Instant,
+        now: Instant,
+    ) -> Validity {
         let validity = self.handle_found(entry, asked_at);
 
-        // Ignore the replies to running requests: the cluster may have served them before the grant.
+        // Ignore the replies to running requests: the cluster may have served them before the
+        // grant.
         match validity {
             Validity::Current => self.freshness.known_since = now,
             Validity::Undecided => self.expire(now),

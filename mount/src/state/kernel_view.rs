@@ -63,7 +63,8 @@ impl KernelView {
 
     /// Returns true if the kernel has no valid attributes, and is not waiting for any.
     ///
-    /// Only then is it safe to drop its cache. Otherwise the kernel could ignore a reply in flight, and read up to a stale size.
+    /// Only then is it safe to drop its cache. Otherwise the kernel could ignore a reply in flight,
+    /// and read up to a stale size.
     fn is_idle(&self, now: Instant) -> bool {
         self.attributes_valid_until < Some(now) && Arc::strong_count(&self.requests) == 1
     }
@@ -72,7 +73,8 @@ impl KernelView {
 impl InodeState {
     /// Records that the kernel receives the present attributes.
     pub(super) fn handle_shown(&mut self, now: Instant) {
-        self.kernel.shown = Some(ShownAttributes { size: self.size(), modified: self.shown_attributes().modified });
+        self.kernel.shown =
+            Some(ShownAttributes { size: self.size(), modified: self.shown_attributes().modified });
         // Twice the cache time, because the kernel starts its timer only when it gets the reply.
         self.kernel.attributes_valid_until = Some(now + 2 * CACHE_TIME);
     }
@@ -102,7 +104,8 @@ impl InodeState {
 
     /// Returns the job's flag if a job should start now to drop the kernel's outdated pages.
     pub fn poll_drop_job(&mut self, now: Instant) -> Option<&mut JobFlag> {
-        let is_due = self.has_outdated_pages() && self.kernel.is_idle(now) && !self.kernel.drop_job.is_set();
+        let is_due =
+            self.has_outdated_pages() && self.kernel.is_idle(now) && !self.kernel.drop_job.is_set();
         is_due.then_some(&mut self.kernel.drop_job)
     }
 
@@ -121,10 +124,14 @@ impl InodeState {
 
     /// Returns true if an open file has outdated pages that the kernel cannot detect.
     ///
-    /// The kernel compares only the size and the mtime, and a program can change bytes but preserve both.
+    /// The kernel compares only the size and the mtime, and a program can change bytes but preserve
+    /// both.
     pub fn hides_outdated_pages(&self) -> bool {
-        let is_same =
-            |shown: ShownAttributes| shown.size == self.size() && shown.modified == self.shown_attributes().modified;
-        self.handles.is_open() && self.has_outdated_pages() && self.kernel.shown.is_some_and(is_same)
+        let is_same = |shown: ShownAttributes| {
+            shown.size == self.size() && shown.modified == self.shown_attributes().modified
+        };
+        self.handles.is_open()
+            && self.has_outdated_pages()
+            && self.kernel.shown.is_some_and(is_same)
     }
 }

@@ -10,7 +10,8 @@
 //! | `Draft`, `Published` | it loses its name | `Abandoned` |
 //! | `Published`, `Abandoned` | the last writer closes it | `Stored`, or `Nameless` if it was never stored |
 //!
-//! No `match` in this file has a wildcard, so the compiler finds every place that a new state affects.
+//! No `match` in this file has a wildcard, so the compiler finds every place that a new state
+//! affects.
 
 use dfs_client::{FilePath, FileRevision};
 use libc::{O_ACCMODE, O_EXCL, O_WRONLY};
@@ -23,13 +24,15 @@ pub enum Lifecycle {
     Directory,
     /// A file that was created in this mount. Its first commit creates the name in the cluster.
     New(NewFile),
-    /// A file that is not stored and has no name. It is stored only to free memory, or to be linked.
+    /// A file that is not stored and has no name. It is stored only to free memory, or to be
+    /// linked.
     Nameless,
     /// A file that is stored in the cluster. Commits change it in place.
     Stored(Arc<FileRevision>),
     /// The next version of a file in a versioned bucket. Only this mount sees it so far.
     Draft(Draft),
-    /// A version that programs have open for writing. Their next change begins a draft for this name.
+    /// A version that programs have open for writing. Their next change begins a draft for this
+    /// name.
     Published(FilePath, Arc<FileRevision>),
     /// A draft that was unlinked or has lost changes. It is never published.
     Abandoned(DraftBase),
@@ -108,10 +111,15 @@ impl Lifecycle {
     pub fn created(path: FilePath, flags: i32, is_sealed: bool) -> Lifecycle {
         let is_exclusive = flags & O_EXCL != 0;
         if is_sealed {
-            let origin = if is_exclusive { DraftOrigin::CreatedExclusively } else { DraftOrigin::Created };
+            let origin =
+                if is_exclusive { DraftOrigin::CreatedExclusively } else { DraftOrigin::Created };
             Lifecycle::Draft(Draft { path, origin, base: DraftBase::Empty })
         } else {
-            Lifecycle::New(NewFile { path, is_exclusive, is_readable: flags & O_ACCMODE != O_WRONLY })
+            Lifecycle::New(NewFile {
+                path,
+                is_exclusive,
+                is_readable: flags & O_ACCMODE != O_WRONLY,
+            })
         }
     }
 
@@ -126,8 +134,12 @@ impl Lifecycle {
 
     pub fn naming(&self) -> Naming<'_> {
         match self {
-            Lifecycle::Directory | Lifecycle::Stored(_) | Lifecycle::Published(..) => Naming::Cluster,
-            Lifecycle::New(NewFile { path, .. }) | Lifecycle::Draft(Draft { path, .. }) => Naming::Pending(path),
+            Lifecycle::Directory | Lifecycle::Stored(_) | Lifecycle::Published(..) => {
+                Naming::Cluster
+            }
+            Lifecycle::New(NewFile { path, .. }) | Lifecycle::Draft(Draft { path, .. }) => {
+                Naming::Pending(path)
+            }
             Lifecycle::Nameless | Lifecycle::Abandoned(_) => Naming::Absent,
         }
     }
@@ -159,7 +171,10 @@ impl Lifecycle {
         match self {
             Lifecycle::Directory | Lifecycle::Stored(_) => true,
             Lifecycle::New(new) => !new.is_exclusive,
-            Lifecycle::Nameless | Lifecycle::Draft(_) | Lifecycle::Published(..) | Lifecycle::Abandoned(_) => false,
+            Lifecycle::Nameless
+            | Lifecycle::Draft(_)
+            | Lifecycle::Published(..)
+            | Lifecycle::Abandoned(_) => false,
         }
     }
 
@@ -167,14 +182,19 @@ impl Lifecycle {
     pub fn is_versioned(&self) -> bool {
         match self {
             Lifecycle::Draft(_) | Lifecycle::Published(..) | Lifecycle::Abandoned(_) => true,
-            Lifecycle::Directory | Lifecycle::New(_) | Lifecycle::Nameless | Lifecycle::Stored(_) => false,
+            Lifecycle::Directory
+            | Lifecycle::New(_)
+            | Lifecycle::Nameless
+            | Lifecycle::Stored(_) => false,
         }
     }
 
     /// Returns the name of the version that a draft replaces.
     pub fn replaced_path(&self) -> Option<&FilePath> {
         match self {
-            Lifecycle::Draft(draft) => (draft.origin == DraftOrigin::Changed).then_some(&draft.path),
+            Lifecycle::Draft(draft) => {
+                (draft.origin == DraftOrigin::Changed).then_some(&draft.path)
+            }
             Lifecycle::Directory
             | Lifecycle::New(_)
             | Lifecycle::Nameless
@@ -195,8 +215,12 @@ impl Lifecycle {
     pub(super) fn handle_content(&mut self, content: Arc<FileRevision>) {
         self.step(|lifecycle| match lifecycle {
             Lifecycle::Directory => lifecycle,
-            Lifecycle::New(_) | Lifecycle::Nameless | Lifecycle::Stored(_) => Lifecycle::Stored(content),
-            Lifecycle::Draft(draft) => Lifecycle::Draft(Draft { base: draft.base.with_content(content), ..draft }),
+            Lifecycle::New(_) | Lifecycle::Nameless | Lifecycle::Stored(_) => {
+                Lifecycle::Stored(content)
+            }
+            Lifecycle::Draft(draft) => {
+                Lifecycle::Draft(Draft { base: draft.base.with_content(content), ..draft })
+            }
             Lifecycle::Published(path, _) => Lifecycle::Published(path, content),
             Lifecycle::Abandoned(base) => Lifecycle::Abandoned(base.with_content(content)),
         });
@@ -208,11 +232,15 @@ impl Lifecycle {
     pub(super) fn handle_commit(&mut self, content: Arc<FileRevision>, has_published: bool) {
         self.step(|lifecycle| match lifecycle {
             Lifecycle::Directory => lifecycle,
-            Lifecycle::New(_) | Lifecycle::Nameless | Lifecycle::Stored(_) => Lifecycle::Stored(content),
+            Lifecycle::New(_) | Lifecycle::Nameless | Lifecycle::Stored(_) => {
+                Lifecycle::Stored(content)
+            }
             Lifecycle::Draft(draft) if !has_published => {
                 Lifecycle::Draft(Draft { base: DraftBase::Staged(content), ..draft })
             }
-            Lifecycle::Draft(Draft { path, .. }) | Lifecycle::Published(path, _) => Lifecycle::Published(path, content),
+            Lifecycle::Draft(Draft { path, .. }) | Lifecycle::Published(path, _) => {
+                Lifecycle::Published(path, content)
+            }
             Lifecycle::Abandoned(_) => Lifecycle::Abandoned(DraftBase::Staged(content)),
         });
     }
@@ -220,9 +248,11 @@ impl Lifecycle {
     /// Records that a program changed the file's bytes. A published version becomes a draft.
     pub(super) fn handle_change(&mut self) {
         self.step(|lifecycle| match lifecycle {
-            Lifecycle::Published(path, version) => {
-                Lifecycle::Draft(Draft { path, origin: DraftOrigin::Changed, base: DraftBase::Version(version) })
-            }
+            Lifecycle::Published(path, version) => Lifecycle::Draft(Draft {
+                path,
+                origin: DraftOrigin::Changed,
+                base: DraftBase::Version(version),
+            }),
             Lifecycle::Directory
             | Lifecycle::New(_)
             | Lifecycle::Nameless
@@ -238,7 +268,10 @@ impl Lifecycle {
             Lifecycle::New(_) => Lifecycle::Nameless,
             Lifecycle::Draft(draft) => Lifecycle::Abandoned(draft.base),
             Lifecycle::Published(_, version) => Lifecycle::Abandoned(DraftBase::Version(version)),
-            Lifecycle::Directory | Lifecycle::Nameless | Lifecycle::Stored(_) | Lifecycle::Abandoned(_) => lifecycle,
+            Lifecycle::Directory
+            | Lifecycle::Nameless
+            | Lifecycle::Stored(_)
+            | Lifecycle::Abandoned(_) => lifecycle,
         });
     }
 
@@ -264,7 +297,9 @@ impl Lifecycle {
     pub(super) fn handle_closed(&mut self) {
         self.step(|lifecycle| match lifecycle {
             Lifecycle::Published(_, version) => Lifecycle::Stored(version),
-            Lifecycle::Abandoned(base) => base.content().cloned().map_or(Lifecycle::Nameless, Lifecycle::Stored),
+            Lifecycle::Abandoned(base) => {
+                base.content().cloned().map_or(Lifecycle::Nameless, Lifecycle::Stored)
+            }
             Lifecycle::Directory
             | Lifecycle::New(_)
             | Lifecycle::Nameless

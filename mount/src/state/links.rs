@@ -37,7 +37,8 @@ impl Links {
         self.is_gone
     }
 
-    /// Returns the directory that contains this directory, or in which this new file or draft was created.
+    /// Returns the directory that contains this directory, or in which this new file or draft was
+    /// created.
     pub fn parent(&self) -> InodeId {
         self.parent
     }
@@ -102,10 +103,17 @@ impl InodeState {
     }
 
     /// Handles a lookup or a listing that found this inode under `name`.
-    pub fn handle_named(&mut self, name: &EntryName, entry: &ListEntry, directory: Access, asked_at: Instant) {
+    pub fn handle_named(
+        &mut self,
+        name: &EntryName,
+        entry: &ListEntry,
+        directory: Access,
+        asked_at: Instant,
+    ) {
         self.handle_found(Some(entry), asked_at);
 
-        let is_implied = matches!(entry, ListEntry::Directory(info) if !info.is_kept && info.snapshot.is_none());
+        let is_implied =
+            matches!(entry, ListEntry::Directory(info) if !info.is_kept && info.snapshot.is_none());
         self.links.implied_name = is_implied.then(|| name.clone());
 
         // Use the directory's rights, because a listing does not report rights for each entry.

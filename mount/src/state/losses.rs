@@ -31,7 +31,8 @@ impl InodeState {
         self.losses.count += 1;
         self.losses.error = cause.into();
 
-        // Unlink a new file or a draft. Otherwise a later commit would give it its name without the lost bytes.
+        // Unlink a new file or a draft. Otherwise a later commit would give it its name without the
+        // lost bytes.
         if self.lifecycle.is_new() || self.lifecycle.is_versioned() {
             self.losses.includes_name = true;
             self.handle_unlinked(now);
@@ -49,7 +50,8 @@ impl InodeState {
 
     /// Fails if changes were lost since the loss count was `known_count`.
     ///
-    /// Also fails if any loss has unlinked a new file, because later writes would never appear under its name.
+    /// Also fails if any loss has unlinked a new file, because later writes would never appear
+    /// under its name.
     pub fn check_losses(&self, known_count: u32) -> Result<(), Errno> {
         let has_new_loss = self.losses.count != known_count;
         let has_lost_name = self.losses.includes_name && self.lifecycle.is_unreachable();

@@ -52,7 +52,8 @@ pub struct Author {
 
 /// A file's changes that are not stored yet.
 ///
-/// In a [shared](super::Lifecycle::is_shared) file, only writes stay pending after their call returns.
+/// In a [shared](super::Lifecycle::is_shared) file, only writes stay pending after their call
+/// returns.
 #[derive(Debug, Default)]
 pub struct PendingChanges {
     dirty: DirtyRanges,
@@ -91,7 +92,8 @@ impl PendingChanges {
         self.session
     }
 
-    /// Returns true if the file was truncated to nothing, so that its stored bytes no longer matter.
+    /// Returns true if the file was truncated to nothing, so that its stored bytes no longer
+    /// matter.
     pub(super) fn replaces(&self) -> bool {
         self.replaces
     }
@@ -108,7 +110,8 @@ impl PendingChanges {
 
     /// Returns true if the changes have reached a limit, and must be stored before the next one.
     pub fn is_full(&self, mount_has_too_many_ranges: bool) -> bool {
-        let has_too_many_ranges = mount_has_too_many_ranges && self.dirty.count() >= DIRTY_RANGES_MIN;
+        let has_too_many_ranges =
+            mount_has_too_many_ranges && self.dirty.count() >= DIRTY_RANGES_MIN;
         has_too_many_ranges || self.spilled_bytes >= SPILLED_BYTES_MAX || self.dirty.fills_commit()
     }
 
@@ -140,7 +143,8 @@ impl InodeState {
 
     /// Records the session of a change, and whether the change clears the set-ID bits.
     ///
-    /// Must be called right after each change of the bytes, so that one commit has the bytes and the mode.
+    /// Must be called right after each change of the bytes, so that one commit has the bytes and
+    /// the mode.
     fn handle_author(&mut self, author: Author) {
         self.depend_on(author.session);
         self.pending.attributes.clears_set_id |= author.clears_set_id && self.has_changes();
@@ -155,7 +159,10 @@ impl InodeState {
     /// Records that the file's bytes changed, and sets its modification time.
     fn modify(&mut self, now: FileTime) {
         self.lifecycle.handle_change();
-        self.handle_attributes(AttributeChange { modified: Some(now), ..AttributeChange::default() }, now);
+        self.handle_attributes(
+            AttributeChange { modified: Some(now), ..AttributeChange::default() },
+            now,
+        );
     }
 
     /// Advances a shared file's pending modification time to `now`.
@@ -163,15 +170,18 @@ impl InodeState {
     /// Otherwise the commit could overwrite another machine's mtime with an older one.
     pub fn postdate_writes(&mut self, now: FileTime) {
         if self.lifecycle.is_shared() {
-            self.pending.attributes.modified = self.pending.attributes.modified.map(|write_time| write_time.max(now));
+            self.pending.attributes.modified =
+                self.pending.attributes.modified.map(|write_time| write_time.max(now));
         }
     }
 
     /// Returns true if the pending changes must be stored before the next change.
     ///
-    /// In a shared file, appends cannot share a commit with changes at fixed offsets, because the cluster chooses an append's offset at commit time.
+    /// In a shared file, appends cannot share a commit with changes at fixed offsets, because the
+    /// cluster chooses an append's offset at commit time.
     pub fn conflicts_with(&self, is_append: bool) -> bool {
-        let mixes_appends_and_offsets = self.has_new_bytes() && self.pending.has_offsets == is_append;
+        let mixes_appends_and_offsets =
+            self.has_new_bytes() && self.pending.has_offsets == is_append;
         self.is_frozen() || (self.lifecycle.is_shared() && mixes_appends_and_offsets)
     }
 
@@ -223,9 +233,11 @@ impl InodeState {
 
     /// Adds a write to the pending changes. `time` is the file's new modification time.
     pub fn add_write(&mut self, write: AcceptedWrite, time: FileTime, now: Instant) {
-        let AcceptedWrite { range, bytes, kernel_offset, base, is_append, is_direct, author } = write;
+        let AcceptedWrite { range, bytes, kernel_offset, base, is_append, is_direct, author } =
+            write;
 
-        // A lookup may have found other clients' appends while this one waited. Restore the content for which its offset was chosen. The commit still puts these bytes after theirs.
+        // A lookup may have found other clients' appends while this one waited. Restore the content
+        // for which its offset was chosen. The commit still puts these bytes after theirs.
         let has_end_moved = is_append && !self.has_changes() && self.size() != range.start;
         if has_end_moved && let Some(base) = base {
             self.set_content(base);
@@ -236,7 +248,8 @@ impl InodeState {
             self.outdate_pages();
         }
 
-        // The kernel splits a write at the maximum request size, and a cached write also at page boundaries.
+        // The kernel splits a write at the maximum request size, and a cached write also at page
+        // boundaries.
         let fills_request = range.end - range.start + PAGE_BYTES > REQUEST_BYTES_MAX as u64;
         let may_be_split = fills_request || (!is_direct && range.end % PAGE_BYTES == 0);
         self.pending.store.expect_rest_of_append(is_append && may_be_split);
@@ -265,7 +278,13 @@ impl InodeState {
         self.await_store(on_failure);
     }
 
-    pub(super) fn handle_write(&mut self, range: Range<u64>, bytes: DirtyBytes, is_append: bool, now: FileTime) {
+    pub(super) fn handle_write(
+        &mut self,
+        range: Range<u64>,
+        bytes: DirtyBytes,
+        is_append: bool,
+        now: FileTime,
+    ) {
         self.pending.store.count_write(range.end - range.start);
         self.pending.dirty.write(range, bytes);
         self.pending.has_offsets |= !is_append;

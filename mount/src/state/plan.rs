@@ -5,7 +5,8 @@ use crate::limit::STREAM_BYTES_MIN;
 use dfs_client::{FileInfo, FilePath, FileRevision};
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::wire::metadata::{
-    Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileOwner, FileType, NewInode, UploadTarget,
+    Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileOwner, FileType,
+    NewInode, UploadTarget,
 };
 use rustix::io::Errno;
 use std::ops::Range;
@@ -38,7 +39,11 @@ impl InodeState {
         let size = self.size();
         let ranges = self.edited_ranges();
         let base = self.base().map(|base| base.info.revision());
-        let template = Commit { base, ranges, ..Commit::whole(CommitTarget::Inode(self.id), Expect::Any, size) };
+        let template = Commit {
+            base,
+            ranges,
+            ..Commit::whole(CommitTarget::Inode(self.id), Expect::Any, size)
+        };
 
         let id = (self.is_id_reserved && self.file().is_none()).then_some(self.id);
         let new_inode = NewInode { id, ..self.shown_attributes().into() };
@@ -49,9 +54,10 @@ impl InodeState {
                 expect: Expect::Absent,
                 ..template.clone()
             }),
-            Lifecycle::Nameless => {
-                Some(Commit { target: CommitTarget::Nameless(self.links.parent(), new_inode), ..template.clone() })
-            }
+            Lifecycle::Nameless => Some(Commit {
+                target: CommitTarget::Nameless(self.links.parent(), new_inode),
+                ..template.clone()
+            }),
             Lifecycle::Draft(Draft { base, .. }) | Lifecycle::Abandoned(base) => {
                 self.plan_draft(base, new_inode, &template)
             }
@@ -70,7 +76,13 @@ impl InodeState {
             edit
         } else if !self.pending.has_offsets() {
             let size = uploaded_bytes(&edit.ranges);
-            Commit { base: None, ranges: EditedRange::all(size), size, mode: CommitMode::Append, ..edit }
+            Commit {
+                base: None,
+                ranges: EditedRange::all(size),
+                size,
+                mode: CommitMode::Append,
+                ..edit
+            }
         } else if self.base().is_some() {
             Commit { base: None, expect, mode: CommitMode::InPlace, ..edit }
         } else {
@@ -80,15 +92,18 @@ impl InodeState {
 
     /// Returns the range with which to start a streaming upload, if a write at `offset` should.
     ///
-    /// Streamed bytes are lost if their upload fails. So only bytes that extend the file or continue a stream qualify.
+    /// Streamed bytes are lost if their upload fails. So only bytes that extend the file or
+    /// continue a stream qualify.
     pub fn plan_stream(&self, offset: u64) -> Option<Range<u64>> {
         let run = self.pending.dirty().run()?;
         if run.end != offset || offset - run.start < STREAM_BYTES_MIN {
             return None;
         }
 
-        let is_new_data = run.start >= self.base_size() || self.write_back.continues_stream(run.start);
-        let can_stream = is_new_data && !self.lifecycle.is_unreachable() && self.store_error().is_none();
+        let is_new_data =
+            run.start >= self.base_size() || self.write_back.continues_stream(run.start);
+        let can_stream =
+            is_new_data && !self.lifecycle.is_unreachable() && self.store_error().is_none();
         can_stream.then_some(run)
     }
 
@@ -98,15 +113,19 @@ impl InodeState {
             Lifecycle::New(NewFile { path, .. })
             | Lifecycle::Draft(Draft { path, .. })
             | Lifecycle::Published(path, _) => UploadTarget::Replace(path.clone()),
-            Lifecycle::Nameless | Lifecycle::Abandoned(_) => UploadTarget::Nameless(self.links.parent()),
+            Lifecycle::Nameless | Lifecycle::Abandoned(_) => {
+                UploadTarget::Nameless(self.links.parent())
+            }
             Lifecycle::Directory | Lifecycle::Stored(_) => UploadTarget::Inode(self.id),
         }
     }
 
     /// Handles the commit of the pending changes.
     pub fn handle_stored(&mut self, Committed { file, previous, .. }: Committed, now: Instant) {
-        // Outdate the kernel's pages if another client changed the file first. An append succeeds even then.
-        let is_expected = previous == self.file().map(|base| base.info.revision()) && file.size == self.size();
+        // Outdate the kernel's pages if another client changed the file first. An append succeeds
+        // even then.
+        let is_expected =
+            previous == self.file().map(|base| base.info.revision()) && file.size == self.size();
         if !is_expected {
             self.outdate_pages();
         }
@@ -127,8 +146,15 @@ impl InodeState {
 
     /// Like [`InodeState::handle_stored`], for a store that began at `start`.
     ///
-    /// The new state expires at once if it may be stale: the reply may belong to an earlier try whose outcome was unknown, or may predate a lock grant.
-    pub fn finish_store(&mut self, committed: Committed, start: Instant, was_undecided: bool, now: Instant) {
+    /// The new state expires at once if it may be stale: the reply may belong to an earlier try
+    /// whose outcome was unknown, or may predate a lock grant.
+    pub fn finish_store(
+        &mut self,
+        committed: Committed,
+        start: Instant,
+        was_undecided: bool,
+        now: Instant,
+    ) {
         self.handle_stored(committed, now);
         if was_undecided || self.freshness.is_doubted_since(start) {
             self.expire(now);
@@ -137,7 +163,8 @@ impl InodeState {
 
     /// Handles a commit that was refused because the cluster had an unexpected file.
     ///
-    /// Returns true if the caller must fetch that file for [`InodeState::handle_conflict`]. Fails with `EEXIST` after an exclusive creation.
+    /// Returns true if the caller must fetch that file for [`InodeState::handle_conflict`]. Fails
+    /// with `EEXIST` after an exclusive creation.
     pub fn handle_unexpected_file(&mut self) -> Result<bool, Errno> {
         if matches!(self.lifecycle, Lifecycle::New(NewFile { is_exclusive: true, .. })) {
             return Err(Errno::EXIST);
@@ -156,8 +183,14 @@ impl InodeState {
 
     /// Rebases the pending changes onto `current_file`, with which their commit conflicted.
     ///
-    /// If another client created a new file's name first, the inode now refers to that client's file. This fails if opening that file would have failed. Files without an owner belong to `default_owner`.
-    pub fn handle_conflict(&mut self, current_file: FileInfo, default_owner: FileOwner) -> Result<(), Errno> {
+    /// If another client created a new file's name first, the inode now refers to that client's
+    /// file. This fails if opening that file would have failed. Files without an owner belong to
+    /// `default_owner`.
+    pub fn handle_conflict(
+        &mut self,
+        current_file: FileInfo,
+        default_owner: FileOwner,
+    ) -> Result<(), Errno> {
         if let Lifecycle::New(new_file) = &self.lifecycle {
             if new_file.is_exclusive || current_file.attributes.file_type != FileType::Regular {
                 return Err(Errno::EXIST);
@@ -169,7 +202,8 @@ impl InodeState {
             if opener.user != 0 && opener.user != owner.user {
                 let mode = current_file.attributes.mode.map_or(0o644, u32::from);
                 let granted_bits = if opener.group == owner.group { mode >> 3 } else { mode };
-                let needed_bits = if new_file.is_readable { READ_BIT | WRITE_BIT } else { WRITE_BIT };
+                let needed_bits =
+                    if new_file.is_readable { READ_BIT | WRITE_BIT } else { WRITE_BIT };
                 if granted_bits & needed_bits != needed_bits {
                     return Err(Errno::ACCESS);
                 }

@@ -1,6 +1,7 @@
 //! Decides whether a write may be buffered, or could exceed a quota.
 //!
-//! The mount does not enforce quotas itself. If a write may not fit, the mount stores it before the call returns, so that the program gets the cluster's error.
+//! The mount does not enforce quotas itself. If a write may not fit, the mount stores it before the
+//! call returns, so that the program gets the cluster's error.
 
 use super::InodeState;
 use crate::limit::{CACHE_TIME, SCARCE_SPACE};
@@ -13,8 +14,8 @@ use tokio::time::Instant;
 
 /// Running totals of the bytes and files that were buffered under nearly full quotas.
 ///
-/// The mount does not know which files share a quota, so it counts them together. That can only make it store a write
-/// sooner.
+/// The mount does not know which files share a quota, so it counts them together. That can only
+/// make it store a write sooner.
 #[derive(Debug, Default)]
 pub struct SpaceLedger {
     /// All space that was ever reserved. It never decreases.
@@ -44,7 +45,9 @@ pub struct SpaceEstimate {
 
 /// Detects a series of file creations in a directory.
 ///
-/// During a series, each lookup also requests the free space, which saves the first write a round trip. The kernel locks the directory from the lookup of a new name until its creation, so the estimate is no older than the `open`.
+/// During a series, each lookup also requests the free space, which saves the first write a round
+/// trip. The kernel locks the directory from the lookup of a new name until its creation, so the
+/// estimate is no older than the `open`.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum CreationRun {
     #[default]
@@ -113,9 +116,11 @@ impl InodeState {
         let unreserved_space = self.missing_space(bytes);
         let reserved_space = *ledger.reserved.lock();
 
-        // Under a nearly full quota, count the pending changes of all files. Otherwise count only this file's.
+        // Under a nearly full quota, count the pending changes of all files. Otherwise count only
+        // this file's.
         QuotaKind::ALL.into_iter().filter(|kind| needed_space.of(*kind) > 0).all(|kind| {
-            let total_demand = reserved_space.of(kind) - settled.of(kind) + unreserved_space.of(kind);
+            let total_demand =
+                reserved_space.of(kind) - settled.of(kind) + unreserved_space.of(kind);
             let demand = if is_scarce(free) { total_demand } else { needed_space.of(kind) };
             demand <= free.of(kind)
         })
@@ -125,7 +130,8 @@ impl InodeState {
     pub fn reserve_space(&mut self, ledger: &Arc<SpaceLedger>) {
         if self.space.estimate.is_some_and(|estimate| is_scarce(estimate.free)) {
             let amount = self.missing_space(0);
-            let empty_reservation = || SpaceReservation { ledger: Arc::clone(ledger), amount: QuotaAmount::default() };
+            let empty_reservation =
+                || SpaceReservation { ledger: Arc::clone(ledger), amount: QuotaAmount::default() };
 
             add(&mut self.pending.reservation.get_or_insert_with(empty_reservation).amount, amount);
             add(&mut ledger.reserved.lock(), amount);
@@ -133,7 +139,11 @@ impl InodeState {
     }
 
     /// Reserves space for a new file, using its directory's estimate. Returns true if it fits.
-    pub fn reserve_creation(&mut self, estimate: Option<SpaceEstimate>, ledger: &Arc<SpaceLedger>) -> bool {
+    pub fn reserve_creation(
+        &mut self,
+        estimate: Option<SpaceEstimate>,
+        ledger: &Arc<SpaceLedger>,
+    ) -> bool {
         let own_estimate = std::mem::replace(&mut self.space.estimate, estimate);
         let has_space = self.has_space(0, ledger);
         self.reserve_space(ledger);
@@ -151,14 +161,18 @@ impl InodeState {
     /// `is_target` is true if that write goes to this file.
     pub fn competes_for_space(&self, is_target: bool) -> bool {
         let can_store = !self.lifecycle.is_versioned() && !self.lifecycle.is_unreachable();
-        can_store && self.store_error().is_none() && (self.pending.reservation.is_some() || is_target)
+        can_store
+            && self.store_error().is_none()
+            && (self.pending.reservation.is_some() || is_target)
     }
 
     /// Returns the inode whose quotas apply: the file itself, or a new file's directory.
     pub fn charged_inode(&self) -> InodeId {
         match self.upload_target() {
             UploadTarget::Inode(inode) | UploadTarget::Nameless(inode) => inode,
-            UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => path.start,
+            UploadTarget::Create(path)
+            | UploadTarget::Replace(path)
+            | UploadTarget::Append(path) => path.start,
         }
     }
 
@@ -210,7 +224,8 @@ impl InodeState {
     fn needed_space(&self, bytes: u64) -> QuotaAmount {
         // A new version is charged with its whole size, and so is a nameless file that grows.
         let counts_whole = self.lifecycle.is_versioned() || self.links.is_nameless();
-        let base_bytes = if counts_whole { self.base().map_or(0, |base| base.info.stored_bytes) } else { 0 };
+        let base_bytes =
+            if counts_whole { self.base().map_or(0, |base| base.info.stored_bytes) } else { 0 };
 
         let files = u64::from(counts_whole || self.lifecycle.is_local());
         QuotaAmount { bytes: base_bytes + self.pending.dirty().data_bytes() + bytes, files }
@@ -219,8 +234,12 @@ impl InodeState {
     /// Returns the part of the needed space that is not reserved yet.
     fn missing_space(&self, bytes: u64) -> QuotaAmount {
         let needed_space = self.needed_space(bytes);
-        let reserved_space =
-            self.pending.reservation.as_ref().map(|reservation| reservation.amount).unwrap_or_default();
+        let reserved_space = self
+            .pending
+            .reservation
+            .as_ref()
+            .map(|reservation| reservation.amount)
+            .unwrap_or_default();
         QuotaAmount {
             bytes: needed_space.bytes.saturating_sub(reserved_space.bytes),
             files: needed_space.files.saturating_sub(reserved_space.files),
@@ -236,7 +255,11 @@ mod tests {
 
     /// Gives a file an estimate with this much free space.
     fn within(mut state: InodeState, bytes: u64, files: u64, ledger: &SpaceLedger) -> InodeState {
-        state.space.estimate = Some(SpaceEstimate::new(QuotaAmount { bytes, files }, ledger.settled(), Instant::now()));
+        state.space.estimate = Some(SpaceEstimate::new(
+            QuotaAmount { bytes, files },
+            ledger.settled(),
+            Instant::now(),
+        ));
         state
     }
 
@@ -250,7 +273,10 @@ mod tests {
 
         let fits = |state: &InodeState| [40, 41].map(|bytes| state.has_space(bytes, &ledger));
         assert_eq!([fits(&first), fits(&second)], [[true, false]; 2]);
-        assert!(within(known().0, SCARCE_SPACE.bytes, u64::MAX, &ledger).has_space(SCARCE_SPACE.bytes, &ledger));
+        assert!(
+            within(known().0, SCARCE_SPACE.bytes, u64::MAX, &ledger)
+                .has_space(SCARCE_SPACE.bytes, &ledger)
+        );
 
         drop(first);
         assert_eq!(fits(&second), [true, false]);

@@ -5,7 +5,9 @@ use crate::limit::{CACHE_TIME, STREAM_BYTES_MIN};
 use dfs_client::{ChunkSize, FileName, FilePath, Revision};
 use dfs_core::id::CommitNumber;
 use dfs_core::wire::metadata::CommitMode::{Append, InPlace, Replace};
-use dfs_core::wire::metadata::{CommitTarget, Committed, DirectoryInfo, Expect, ExtendedAttributes, FileOwner};
+use dfs_core::wire::metadata::{
+    CommitTarget, Committed, DirectoryInfo, Expect, ExtendedAttributes, FileOwner,
+};
 use rustix::io::Errno;
 use std::time::Duration;
 
@@ -51,13 +53,19 @@ pub(super) fn known() -> (InodeState, Instant) {
 pub(super) fn created(is_exclusive: bool) -> InodeState {
     let path = FilePath::in_directory(InodeId::ROOT, name());
     let lifecycle = Lifecycle::New(NewFile { path, is_exclusive, is_readable: false });
-    InodeState::new(InodeId(9), lifecycle, FileAttributes { owner: Some(USER), ..FileTime(1).into() }, Instant::now())
+    InodeState::new(
+        InodeId(9),
+        lifecycle,
+        FileAttributes { owner: Some(USER), ..FileTime(1).into() },
+        Instant::now(),
+    )
 }
 
 #[test]
 fn nothing_cached_survives_another_revision_or_a_lost_inode() {
     let merged = ListEntry::File(FileInfo { extents: 1, ..info(10, 100) });
-    let replies = [Some(file(10, 100)), Some(merged), Some(file(11, 100)), Some(file(9, 100)), None];
+    let replies =
+        [Some(file(10, 100)), Some(merged), Some(file(11, 100)), Some(file(9, 100)), None];
 
     let outcomes = replies.map(|reply| {
         let (mut state, now) = known();
@@ -71,7 +79,13 @@ fn nothing_cached_survives_another_revision_or_a_lost_inode() {
 
     assert_eq!(
         outcomes,
-        [(Current, 0, true), (Current, 0, true), (Current, 1, true), (Current, 1, true), (Gone, 1, false)]
+        [
+            (Current, 0, true),
+            (Current, 0, true),
+            (Current, 1, true),
+            (Current, 1, true),
+            (Gone, 1, false)
+        ]
     );
 }
 
@@ -80,7 +94,10 @@ fn a_late_reply_changes_nothing() {
     let (mut state, now) = known();
     state.handle_found(Some(&file(12, 102)), now + MOMENT);
 
-    assert_eq!([state.handle_found(Some(&file(10, 100)), now), state.handle_found(None, now)], [Undecided; 2]);
+    assert_eq!(
+        [state.handle_found(Some(&file(10, 100)), now), state.handle_found(None, now)],
+        [Undecided; 2]
+    );
     state.handle_changed(&file(11, 101), now + 2 * MOMENT);
     assert_eq!(state.size(), 102);
 }
@@ -93,7 +110,10 @@ fn open_asks_again_unless_its_lookup_was_taken_over() {
     state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
     let linked = ListEntry::File(FileInfo { links: 2, ..info(11, 102) });
     assert_eq!(state.handle_found(Some(&linked), now + MOMENT), Undecided);
-    assert_eq!((state.is_confirmed(now + MOMENT), state.size(), state.links.count()), (false, 100, 2));
+    assert_eq!(
+        (state.is_confirmed(now + MOMENT), state.size(), state.links.count()),
+        (false, 100, 2)
+    );
 }
 
 #[test]
@@ -110,10 +130,16 @@ fn each_kind_of_change_has_its_commit() {
     let (mut state, now) = known();
     state.handle_write(100..110, DirtyBytes::Spilled, true, FileTime(2));
     assert_eq!(plan(&state), Some((Some(FILE), Append, Expect::Any)));
-    assert_eq!((state.plan_commit().size, state.conflicts_with(false), state.conflicts_with(true)), (10, true, false));
+    assert_eq!(
+        (state.plan_commit().size, state.conflicts_with(false), state.conflicts_with(true)),
+        (10, true, false)
+    );
 
     state.handle_truncate(50, FileTime(2));
-    assert_eq!(plan(&state), Some((Some(FILE), InPlace, Expect::Revision(info(10, 100).revision()))));
+    assert_eq!(
+        plan(&state),
+        Some((Some(FILE), InPlace, Expect::Revision(info(10, 100).revision())))
+    );
 
     state.handle_truncate(0, FileTime(2));
     state.handle_unlinked(now);
@@ -144,7 +170,10 @@ fn a_new_file_is_redirected_to_the_one_that_has_its_name_if_its_opener_may_write
     };
 
     let append = Ok((CommitTarget::Inode(FILE), Append, 10));
-    assert_eq!([conflict_with(false, 1000, 0, 0o600), conflict_with(false, 0, 1000, 0o620)], [append.clone(), append]);
+    assert_eq!(
+        [conflict_with(false, 1000, 0, 0o600), conflict_with(false, 0, 1000, 0o620)],
+        [append.clone(), append]
+    );
     assert_eq!(
         [conflict_with(false, 0, 0, 0o664), conflict_with(true, 1000, 0, 0o666)],
         [Err(Errno::ACCESS), Err(Errno::EXIST)]
@@ -157,7 +186,10 @@ fn an_append_after_changes_of_others_drops_the_cache() {
         let (mut state, now) = known();
         state.handle_write(100..110, DirtyBytes::Spilled, true, FileTime(2));
         let previous = Some(Revision { inode: FILE, commit: CommitNumber(previous) });
-        state.handle_stored(Committed { file: info(12, 110), previous, crowded: Vec::new(), object: None }, now);
+        state.handle_stored(
+            Committed { file: info(12, 110), previous, crowded: Vec::new(), object: None },
+            now,
+        );
         state.kernel.missed_generation().unwrap_or(0)
     });
 
@@ -168,7 +200,10 @@ fn an_append_after_changes_of_others_drops_the_cache() {
 fn a_write_raises_the_ctime_although_the_clock_is_behind() {
     let (mut state, _) = known();
     state.handle_write(0..1, DirtyBytes::Spilled, false, FileTime(2));
-    assert_eq!((state.shown_attributes().modified, state.shown_changed()), (FileTime(2), FileTime(11)));
+    assert_eq!(
+        (state.shown_attributes().modified, state.shown_changed()),
+        (FileTime(2), FileTime(11))
+    );
 }
 
 #[test]
@@ -190,8 +225,9 @@ fn a_directory_shows_the_time_of_its_last_new_file() {
     let mut state = InodeState::found(&entry, now);
 
     // Returns the mtime, the ctime and whether the directory needs a refresh.
-    let view =
-        |state: &InodeState| (state.shown_attributes().modified.0, state.shown_changed().0, state.needs_refresh(now));
+    let view = |state: &InodeState| {
+        (state.shown_attributes().modified.0, state.shown_changed().0, state.needs_refresh(now))
+    };
     assert_eq!((view(&state), state.links.count()), ((1, 10, false), 5));
 
     state.handle_local_entry(FileTime(20), now);
@@ -210,7 +246,12 @@ fn a_directory_shows_the_time_of_its_last_new_file() {
 #[test]
 fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     let write = |state: &mut InodeState, start| {
-        state.handle_write(start..start + STREAM_BYTES_MIN, DirtyBytes::Spilled, false, FileTime(2));
+        state.handle_write(
+            start..start + STREAM_BYTES_MIN,
+            DirtyBytes::Spilled,
+            false,
+            FileTime(2),
+        );
         state.plan_stream(start + STREAM_BYTES_MIN).is_some()
     };
 
@@ -220,7 +261,10 @@ fn bytes_are_streamed_if_they_extend_the_file_or_continue_a_stream() {
     assert!(write(&mut state, 100));
 
     state.handle_stream_started();
-    state.handle_stored(Committed { file: info(11, 1 << 30), previous: None, crowded: Vec::new(), object: None }, now);
+    state.handle_stored(
+        Committed { file: info(11, 1 << 30), previous: None, crowded: Vec::new(), object: None },
+        now,
+    );
     assert!(write(&mut state, 100 + STREAM_BYTES_MIN));
 }
 
@@ -248,7 +292,10 @@ fn a_draft_is_staged_until_it_is_published_and_never_after_an_unlink() {
             state.request_publication();
         }
         let target = state.plan_commit().target;
-        state.handle_stored(Committed { file: info(11, 100), previous: None, crowded: Vec::new(), object: None }, now);
+        state.handle_stored(
+            Committed { file: info(11, 100), previous: None, crowded: Vec::new(), object: None },
+            now,
+        );
         target
     };
 

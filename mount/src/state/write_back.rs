@@ -4,7 +4,9 @@ use super::InodeState;
 use crate::dirty::DirtyRanges;
 use crate::error::StoreError;
 use crate::job::JobFlag;
-use crate::limit::{FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, STORE_BACKOFF, STORE_DELAY, STORE_POSTPONEMENT};
+use crate::limit::{
+    FAST_BYTES_MIN, FAST_STEP_MAX, KEPT_TIME_MAX, STORE_BACKOFF, STORE_DELAY, STORE_POSTPONEMENT,
+};
 use dfs_client::{CommitTries, StagedUpload};
 use rustix::io::Errno;
 use tokio::time::Instant;
@@ -31,7 +33,8 @@ pub enum OnFailure {
     Undo,
     /// The changes are dropped and reported as lost.
     ///
-    /// A retry would apply the change of a call that has failed, and an undo would silently drop the changes of earlier calls.
+    /// A retry would apply the change of a call that has failed, and an undo would silently drop
+    /// the changes of earlier calls.
     Lose,
 }
 
@@ -113,16 +116,22 @@ impl InodeState {
                 status.schedule = StoreSchedule::Waiting { since: now, due: now + STORE_DELAY };
                 false
             }
-            StoreSchedule::Waiting { due, .. } | StoreSchedule::Retrying { due, .. } if now < *due => false,
+            StoreSchedule::Waiting { due, .. } | StoreSchedule::Retrying { due, .. }
+                if now < *due =>
+            {
+                false
+            }
             StoreSchedule::Waiting { since, due } => {
-                // Postpone the store of a fast sequential writer, so as not to interrupt its stream.
+                // Postpone the store of a fast sequential writer, so as not to interrupt its
+                // stream.
                 let is_fast = std::mem::take(&mut status.written_bytes) >= FAST_BYTES_MIN;
                 if is_fast && is_sequential && now < *since + FAST_STEP_MAX {
                     *due = now + STORE_POSTPONEMENT;
                     return false;
                 }
 
-                // Wait briefly for the rest of a split append. Otherwise another client's append could land between its parts.
+                // Wait briefly for the rest of a split append. Otherwise another client's append
+                // could land between its parts.
                 !status.is_within_append || now >= *due + STORE_POSTPONEMENT
             }
             StoreSchedule::Retrying { .. } => true,
@@ -165,12 +174,17 @@ impl InodeState {
 
     /// Returns the error of the last store if its changes wait for a retry.
     pub fn store_error(&self) -> Option<Errno> {
-        if let StoreSchedule::Retrying { error, .. } = self.pending.store.schedule { Some(error) } else { None }
+        if let StoreSchedule::Retrying { error, .. } = self.pending.store.schedule {
+            Some(error)
+        } else {
+            None
+        }
     }
 
     /// Returns true if a failed store must be repeated unchanged before any new change.
     ///
-    /// That is the case if its commit may have taken effect, or if its upload has the only copy of the bytes.
+    /// That is the case if its commit may have taken effect, or if its upload has the only copy of
+    /// the bytes.
     pub fn is_frozen(&self) -> bool {
         self.pending.store.unfinished.is_some()
     }
@@ -178,7 +192,13 @@ impl InodeState {
     /// Schedules the retry of a failed store.
     ///
     /// Returns false if no retry is possible. The caller must then drop the changes.
-    pub fn handle_failed(&mut self, cause: StoreError, progress: StoreProgress, now: Instant, random: u64) -> bool {
+    pub fn handle_failed(
+        &mut self,
+        cause: StoreError,
+        progress: StoreProgress,
+        now: Instant,
+        random: u64,
+    ) -> bool {
         let (since, failures) = match self.pending.store.schedule {
             StoreSchedule::Retrying { since, failures, .. } => (since, failures + 1),
             StoreSchedule::Unplanned | StoreSchedule::Waiting { .. } => (now, 1),
@@ -206,7 +226,8 @@ impl InodeState {
 
     /// Returns true if a failed store can be undone, so that only the waiting call fails.
     pub fn can_undo(&self, error: Errno) -> bool {
-        // After `EIO` the bytes may be stored, and a program that repeats the write would append them twice.
+        // After `EIO` the bytes may be stored, and a program that repeats the write would append
+        // them twice.
         let may_have_stored_bytes = error == Errno::IO && self.pending.dirty().data_bytes() > 0;
         self.pending.store.on_failure == OnFailure::Undo && !may_have_stored_bytes
     }

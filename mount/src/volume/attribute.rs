@@ -1,6 +1,7 @@
 //! Shows and changes the attributes of files and directories.
 //!
-//! If other machines can change the inode too, a change is committed before its call returns. Otherwise it could undo their later changes.
+//! If other machines can change the inode too, a change is committed before its call returns.
+//! Otherwise it could undo their later changes.
 
 use super::{OpenFile, Volume};
 use crate::error::stale_errno;
@@ -8,7 +9,9 @@ use crate::inode::{Inode, WriteLock};
 use crate::interface::Attributes;
 use crate::state::{AttributeUpdate, Author, Draft, DraftOrigin, Lifecycle};
 use dfs_client::{ClientError, FileTarget, Right, SessionId};
-use dfs_core::wire::metadata::{ACCESS_ACL, Acl, AttributeChange, ExtendedChange, FileOwner, ListEntry};
+use dfs_core::wire::metadata::{
+    ACCESS_ACL, Acl, AttributeChange, ExtendedChange, FileOwner, ListEntry,
+};
 use rustix::io::Errno;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -43,9 +46,12 @@ impl Volume {
         }
 
         if let Some(size) = size {
-            // The cached owner is good enough here, because the kernel never changes the owner and the size together.
+            // The cached owner is good enough here, because the kernel never changes the owner and
+            // the size together.
             let change = inode.state.lock().complete_update(update, self.ownership.stored());
-            return self.truncate(inode, lock, size, change, Author { session, clears_set_id: false }).await;
+            return self
+                .truncate(inode, lock, size, change, Author { session, clears_set_id: false })
+                .await;
         }
         if update == AttributeUpdate::default() {
             return Ok(());
@@ -100,18 +106,22 @@ impl Volume {
         session: Option<SessionId>,
     ) -> Result<Option<FileOwner>, Errno> {
         let (path, origin) = match inode.state.lock().lifecycle() {
-            Lifecycle::Draft(Draft { path, origin, .. }) => (FileTarget::Path(path.clone()), *origin),
+            Lifecycle::Draft(Draft { path, origin, .. }) => {
+                (FileTarget::Path(path.clone()), *origin)
+            }
             _ => return Ok(None),
         };
 
         let AttributeChange { mode, clears_set_id, .. } = update.change;
-        let changes_mode_or_owner = mode.is_some() || update.user.is_some() || update.group.is_some();
+        let changes_mode_or_owner =
+            mode.is_some() || update.user.is_some() || update.group.is_some();
         if origin == DraftOrigin::CreatedExclusively || !changes_mode_or_owner {
             return Ok(None);
         }
 
         if origin != DraftOrigin::Changed {
-            // The name was free when the draft was created, but another machine may have taken it since.
+            // The name was free when the draft was created, but another machine may have taken it
+            // since.
             let entry = self.client.tree().find(path.clone()).await.map_err(stale_errno)?;
             let is_name_taken = matches!(entry, Some(ListEntry::File(_)));
             inode.state.lock().handle_draft_adjusted(is_name_taken);
@@ -130,7 +140,8 @@ impl Volume {
 
     /// Sets or removes an extended attribute.
     ///
-    /// `must_exist` is `Some(true)` if the attribute must already exist, and `Some(false)` if it must not.
+    /// `must_exist` is `Some(true)` if the attribute must already exist, and `Some(false)` if it
+    /// must not.
     pub async fn set_extended(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
@@ -138,13 +149,19 @@ impl Volume {
         must_exist: Option<bool>,
         session: Option<SessionId>,
     ) -> Result<(), Errno> {
-        // Treat an access control list without a mask as a change of mode. `cp -p` sets modes in this way, and a new file
-        // need not be stored for that.
-        let acl = if change.name == ACCESS_ACL { change.value.as_deref().and_then(Acl::decode) } else { None };
+        // Treat an access control list without a mask as a change of mode. `cp -p` sets modes in
+        // this way, and a new file need not be stored for that.
+        let acl = if change.name == ACCESS_ACL {
+            change.value.as_deref().and_then(Acl::decode)
+        } else {
+            None
+        };
         let mode = acl.and_then(|acl| inode.state.lock().mode_for_acl(&acl));
         if mode.is_some() {
-            let update =
-                AttributeUpdate { change: AttributeChange { mode, ..Default::default() }, ..Default::default() };
+            let update = AttributeUpdate {
+                change: AttributeChange { mode, ..Default::default() },
+                ..Default::default()
+            };
             return self.set_attributes(inode, update, None, None, session).await;
         }
 
@@ -172,11 +189,16 @@ impl Volume {
         extended: Option<ExtendedChange>,
         session: Option<SessionId>,
     ) -> Result<(), Errno> {
-        let Some(id) = inode.state.lock().begin_update(update, extended.as_ref(), self.ownership.stored())? else {
+        let Some(id) =
+            inode.state.lock().begin_update(update, extended.as_ref(), self.ownership.stored())?
+        else {
             return Ok(());
         };
 
-        let entry = self.send_update(FileTarget::Inode(id), update, extended, session).await.map_err(stale_errno)?;
+        let entry = self
+            .send_update(FileTarget::Inode(id), update, extended, session)
+            .await
+            .map_err(stale_errno)?;
         inode.state.lock().handle_updated(update, &entry, Instant::now());
         Ok(())
     }

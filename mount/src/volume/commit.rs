@@ -36,15 +36,21 @@ impl From<StoreError> for CommitError {
 
 impl Volume {
     /// Commits the pending changes.
-    pub(super) async fn commit(&self, inode: &Inode, progress: &mut StoreProgress) -> Result<(), StoreError> {
+    pub(super) async fn commit(
+        &self,
+        inode: &Inode,
+        progress: &mut StoreProgress,
+    ) -> Result<(), StoreError> {
         let path = inode.state.lock().committed_path().cloned();
         let change_time = inode.state.lock().attributes().touched();
         let session = inode.pending_session();
-        let writer = self.client.writer().in_session(session).with_time_limit(self.settings.timeout);
+        let writer =
+            self.client.writer().in_session(session).with_time_limit(self.settings.timeout);
 
-        // Store the ctime that `fstat` has shown, unless it is so old that an incremental backup could miss the change.
-        let recent_change_time =
-            change_time.filter(|time| self.now().0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64);
+        // Store the ctime that `fstat` has shown, unless it is so old that an incremental backup
+        // could miss the change.
+        let recent_change_time = change_time
+            .filter(|time| self.now().0.saturating_sub(time.0) < CACHE_TIME.as_nanos() as i64);
         let writer = recent_change_time.map_or(writer, |time| writer.changed_at(time));
 
         let StoreProgress { tries, written } = progress;
@@ -109,7 +115,8 @@ impl PendingCommit<'_> {
         let path = self.inode.state.lock().lifecycle().replaced_path().cloned();
         if let Some(path) = path
             && matches!(commit.target, CommitTarget::Path(..))
-            && let Some(ListEntry::File(old_version)) = self.volume.client.tree().find(FileTarget::Path(path)).await?
+            && let Some(ListEntry::File(old_version)) =
+                self.volume.client.tree().find(FileTarget::Path(path)).await?
         {
             self.inode.state.lock().plan_inheritance(commit, &old_version);
         }
@@ -148,7 +155,8 @@ impl FileChange for PendingCommit<'_> {
     }
 
     async fn rebase(&mut self, _: ClientError) -> Result<(), CommitError> {
-        let must_catch_up = self.inode.state.lock().handle_unexpected_file().map_err(StoreError::Final)?;
+        let must_catch_up =
+            self.inode.state.lock().handle_unexpected_file().map_err(StoreError::Final)?;
         if must_catch_up {
             self.catch_up().await?;
         }

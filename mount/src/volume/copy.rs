@@ -1,7 +1,8 @@
 //! Copies ranges of files without moving their bytes: the target refers to the blobs of the source.
 //!
-//! Each copy has its own commit, so it is durable when it returns. Conflicting pending changes are stored first.
-//! Where sharing is not possible or not worth a commit, the result is `EOPNOTSUPP`, and the kernel reads and writes the bytes.
+//! Each copy has its own commit, so it is durable when it returns. Conflicting pending changes are
+//! stored first. Where sharing is not possible or not worth a commit, the result is `EOPNOTSUPP`,
+//! and the kernel reads and writes the bytes.
 
 use super::write::check_size;
 use super::{OpenFile, Volume};
@@ -35,7 +36,8 @@ impl Volume {
         let available_bytes = source.inode.size().saturating_sub(span.offset);
         let length = span.length.min(available_bytes).min(COPIED_BYTES_MAX.into());
 
-        // A small copy is not worth a commit. A draft cannot take one, because it must be published in a single commit.
+        // A small copy is not worth a commit. A draft cannot take one, because it must be published
+        // in a single commit.
         if length < SHARED_BYTES_MIN || target.inode.is_versioned() {
             return Err(CANNOT_SHARE);
         }
@@ -56,7 +58,8 @@ impl Volume {
             lock = self.store(inode, lock).await?;
         }
 
-        // Commit in a separate task, so that the mount learns the result even if the caller is interrupted.
+        // Commit in a separate task, so that the mount learns the result even if the caller is
+        // interrupted.
         let volume = Arc::clone(self);
         let inode = Arc::clone(inode);
         let task = self.world.scope.spawn_request(async move {
@@ -67,8 +70,13 @@ impl Volume {
     }
 
     /// Returns a stored revision with a range's current bytes. Stores the file if necessary.
-    async fn stored_revision(self: &Arc<Self>, file: &OpenFile, span: FileSpan) -> Result<Revision, Errno> {
-        let find_revision = || file.check_readable().map(|()| file.inode.state.lock().revision_with(span));
+    async fn stored_revision(
+        self: &Arc<Self>,
+        file: &OpenFile,
+        span: FileSpan,
+    ) -> Result<Revision, Errno> {
+        let find_revision =
+            || file.check_readable().map(|()| file.inode.state.lock().revision_with(span));
         if let Some(revision) = find_revision()? {
             return Ok(revision);
         }
@@ -78,11 +86,17 @@ impl Volume {
     }
 
     /// Commits a copy, and updates the target's state. The caller holds its write lock.
-    async fn commit_copy(&self, inode: &Inode, range: CopiedRange, session: Option<SessionId>) -> Result<(), Errno> {
+    async fn commit_copy(
+        &self,
+        inode: &Inode,
+        range: CopiedRange,
+        session: Option<SessionId>,
+    ) -> Result<(), Errno> {
         // Prefer the session of the pending changes, because the commit includes them.
         let session = inode.pending_session().or(session);
         let mut change = RangeCopy { volume: self, inode, range };
-        let writer = self.client.writer().in_session(session).with_time_limit(self.settings.timeout);
+        let writer =
+            self.client.writer().in_session(session).with_time_limit(self.settings.timeout);
         let outcome = Box::pin(writer.write(&mut change)).await;
 
         let mut state = inode.state.lock();
@@ -90,13 +104,15 @@ impl Volume {
         // Expire the cached state after an error, because the commit may still have taken effect.
         let committed = outcome.inspect_err(|_| state.expire(now))?;
 
-        // Merge only if the copy added no data. A growing file may be a copy in several steps, and a merge would rewrite the blobs that the next steps share.
+        // Merge only if the copy added no data. A growing file may be a copy in several steps, and
+        // a merge would rewrite the blobs that the next steps share.
         if state.base().is_some_and(|base| committed.file.data_bytes <= base.info.data_bytes) {
             self.plan_merge(&committed);
         }
 
         state.handle_stored(committed, now);
-        // Outdate the kernel's pages, because it does not drop them itself if the caller was interrupted.
+        // Outdate the kernel's pages, because it does not drop them itself if the caller was
+        // interrupted.
         state.outdate_pages();
         Ok(())
     }
@@ -114,10 +130,14 @@ impl FileChange for RangeCopy<'_> {
 
     fn error(error: ClientError) -> Errno {
         match error {
-            // Fall back to a plain copy if the source revision is gone, is too large for one commit, or is under different grants.
+            // Fall back to a plain copy if the source revision is gone, is too large for one
+            // commit, or is under different grants.
             ClientError::NotFound { .. }
             | ClientError::Refused(
-                Refusal::NotFound | Refusal::CrossesMark | Refusal::TooLarge | Refusal::TooManyExtents { .. },
+                Refusal::NotFound
+                | Refusal::CrossesMark
+                | Refusal::TooLarge
+                | Refusal::TooManyExtents { .. },
             ) => CANNOT_SHARE,
             error => stale_errno(error),
         }

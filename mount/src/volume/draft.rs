@@ -15,8 +15,13 @@ use tokio::time::Instant;
 impl Volume {
     /// Prepares a sealed file for an `open` that writes to it.
     ///
-    /// The `open` must truncate the file, unless the file already is a draft. Returns the inode's write lock if the caller must truncate it.
-    pub(super) async fn prepare_draft(&self, inode: &Inode, flags: i32) -> Result<Option<WriteLock>, Errno> {
+    /// The `open` must truncate the file, unless the file already is a draft. Returns the inode's
+    /// write lock if the caller must truncate it.
+    pub(super) async fn prepare_draft(
+        &self,
+        inode: &Inode,
+        flags: i32,
+    ) -> Result<Option<WriteLock>, Errno> {
         let truncates = flags & O_TRUNC != 0;
         let is_read_only = flags & O_ACCMODE == O_RDONLY && !truncates;
         if !inode.is_sealed() || is_read_only {
@@ -32,7 +37,8 @@ impl Volume {
 
     /// Returns true if the file is a draft, and its opener still has a writable descriptor.
     ///
-    /// A `close` must not publish such a draft. For `>`, a shell closes a duplicate before the first write, and each of its children closes one too.
+    /// A `close` must not publish such a draft. For `>`, a shell closes a duplicate before the
+    /// first write, and each of its children closes one too.
     pub(super) async fn has_further_descriptor(&self, file: &OpenFile) -> bool {
         let name = match file.inode.state.lock().lifecycle() {
             Lifecycle::Draft(draft) => draft.path.name.clone(),
@@ -42,8 +48,10 @@ impl Volume {
         let opener = file.opener;
         let number = file.inode.number();
 
-        // Use a timeout, because reading `/proc` can block on a process that is waiting for this request.
-        let check = self.world.scope.blocking(move || processes.can_write(opener, number, name.as_bytes()));
+        // Use a timeout, because reading `/proc` can block on a process that is waiting for this
+        // request.
+        let check =
+            self.world.scope.blocking(move || processes.can_write(opener, number, name.as_bytes()));
         matches!(self.world.scope.timeout(CACHE_TIME, check).await, Ok(Ok(true)))
     }
 

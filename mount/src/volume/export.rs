@@ -14,7 +14,8 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 impl Volume {
-    /// Returns the inode of a handle. Fails with `ESTALE` if it has no name below the mounted directory.
+    /// Returns the inode of a handle. Fails with `ESTALE` if it has no name below the mounted
+    /// directory.
     pub async fn find_by_handle(&self, number: InodeNumber) -> Result<Arc<Inode>, Errno> {
         let id = self.live.id(number);
         let is_in_use = |inode: &Arc<Inode>| id == self.live.root() || inode.is_open();
@@ -22,8 +23,11 @@ impl Volume {
             return Ok(inode);
         }
 
-        // For a directory that lists snapshots, check that the snapshotted directory is inside the mount. A valid id does not prove that, because all such listings share one id series.
-        if let Some(Revision { inode: root, commit: CommitNumber::NOW }) = self.live.in_snapshot(id)? {
+        // For a directory that lists snapshots, check that the snapshotted directory is inside the
+        // mount. A valid id does not prove that, because all such listings share one id series.
+        if let Some(Revision { inode: root, commit: CommitNumber::NOW }) =
+            self.live.in_snapshot(id)?
+        {
             Box::pin(self.find_by_handle(self.live.number(root.original()))).await?;
         }
 
@@ -36,12 +40,15 @@ impl Volume {
             _ => return Err(Errno::STALE),
         };
 
-        // Check that the inode's path is inside the mount, unless a lookup has already proved that. The check could wrongly fail for a hard link, because the cluster reports only one path. An inode in a snapshot gets its id only from a lookup.
-        let was_looked_up =
-            self.live.name_count(id) > 0 || (id.is_in_snapshots() && !self.live.root().is_in_snapshots());
+        // Check that the inode's path is inside the mount, unless a lookup has already proved that.
+        // The check could wrongly fail for a hard link, because the cluster reports only one path.
+        // An inode in a snapshot gets its id only from a lookup.
+        let was_looked_up = self.live.name_count(id) > 0
+            || (id.is_in_snapshots() && !self.live.root().is_in_snapshots());
         if self.live.root() != InodeId::ROOT && !was_looked_up {
             match tree.find(FileTarget::Inode(self.live.root())).await.map_err(errno)? {
-                Some(ListEntry::Directory(root)) if name.as_bytes().starts_with(&root.name.prefix()) => {}
+                Some(ListEntry::Directory(root))
+                    if name.as_bytes().starts_with(&root.name.prefix()) => {}
                 _ => return Err(Errno::STALE),
             }
         }
@@ -53,9 +60,16 @@ impl Volume {
     }
 
     /// Returns the parent of a directory. The mounted directory is its own parent.
-    pub async fn find_parent(self: &Arc<Self>, directory: &Arc<Inode>) -> Result<Arc<Inode>, Errno> {
+    pub async fn find_parent(
+        self: &Arc<Self>,
+        directory: &Arc<Inode>,
+    ) -> Result<Arc<Inode>, Errno> {
         self.update_attributes(directory).await?;
-        let parent = if directory.id == self.live.root() { directory.id } else { self.live.parent_of(directory) };
+        let parent = if directory.id == self.live.root() {
+            directory.id
+        } else {
+            self.live.parent_of(directory)
+        };
         self.find_by_handle(self.live.number(parent)).await
     }
 }

@@ -1,9 +1,11 @@
 //! Brings open files up to date with the changes of other machines, in the mount and in the kernel.
 //!
-//! Before each read, the kernel refreshes expired attributes, and drops its pages if they show a change. So a read never returns older data than `stat` has shown. Taking a lock expires the attributes of all open files.
+//! Before each read, the kernel refreshes expired attributes, and drops its pages if they show a
+//! change. So a read never returns older data than `stat` has shown. Taking a lock expires the
+//! attributes of all open files.
 //!
-//! Mappings and `sendfile` use pages without asking, and the kernel does not say which files are mapped. So the mount checks all
-//! open files that were read: at each lock, and once a second.
+//! Mappings and `sendfile` use pages without asking, and the kernel does not say which files are
+//! mapped. So the mount checks all open files that were read: at each lock, and once a second.
 
 use super::{OpenFile, Volume};
 use crate::inode::Inode;
@@ -28,12 +30,14 @@ impl Volume {
         } else if is_old {
             let mut validity = self.refresh(inode).await?;
 
-            // Ask again: a commit of this mount has made the reply obsolete, and the commit's result may be older than a lock.
+            // Ask again: a commit of this mount has made the reply obsolete, and the commit's
+            // result may be older than a lock.
             if validity == Validity::Undecided && inode.state.lock().is_expired() {
                 validity = self.refresh(inode).await?;
             }
 
-            if validity == Validity::Gone && inode.id != self.live.root() && !inode.awaits_return() {
+            if validity == Validity::Gone && inode.id != self.live.root() && !inode.awaits_return()
+            {
                 return Err(Errno::STALE);
             }
         }
@@ -51,7 +55,8 @@ impl Volume {
 
     /// Checks whether another machine has taken a new file's name.
     ///
-    /// Returns true only if the file is new and its name is still free. Errors are ignored, because the commit checks the name again.
+    /// Returns true only if the file is new and its name is still free. Errors are ignored, because
+    /// the commit checks the name again.
     pub(super) async fn check_new_name(&self, inode: &Inode) -> bool {
         let path = match inode.state.lock().lifecycle() {
             Lifecycle::New(new) if !new.is_exclusive => new.path.clone(),
@@ -59,7 +64,13 @@ impl Volume {
         };
 
         let asked_at = Instant::now();
-        let is_taken = self.client.tree().open(FileTarget::Path(path)).await.ok().map(|reply| reply.entry.is_some());
+        let is_taken = self
+            .client
+            .tree()
+            .open(FileTarget::Path(path))
+            .await
+            .ok()
+            .map(|reply| reply.entry.is_some());
         inode.state.lock().handle_name_checked(is_taken == Some(true), asked_at);
         is_taken == Some(false)
     }
@@ -83,7 +94,8 @@ impl Volume {
 
     /// Drops outdated pages if the kernel cannot detect the change from the attributes.
     ///
-    /// In all other cases, dropping pages is harmful: the kernel would ignore the reply that it is waiting for, and miss a new size.
+    /// In all other cases, dropping pages is harmful: the kernel would ignore the reply that it is
+    /// waiting for, and miss a new size.
     pub async fn drop_hidden_pages(&self, inode: &Inode) {
         if inode.state.lock().hides_outdated_pages() {
             self.drop_outdated_cache(inode).await;
@@ -139,7 +151,8 @@ impl Volume {
             let _ = self.world.scope.blocking(drop_attributes).await;
         }
 
-        // Mappings never check attributes, so also drop the cached pages of the files that have changed.
+        // Mappings never check attributes, so also drop the cached pages of the files that have
+        // changed.
         files.retain(|inode| inode.state.lock().kernel().has_read());
         let unchanged_ids = self.find_unchanged(&files).await.unwrap_or_default();
         files.retain(|inode| {
@@ -189,8 +202,10 @@ impl Volume {
 
     /// Returns the ids of the files whose cached revision is current, or `None` after an error.
     async fn find_unchanged(&self, files: &[Arc<Inode>]) -> Option<BTreeSet<InodeId>> {
-        let revisions: Vec<_> =
-            files.iter().filter_map(|inode| Some(inode.state.lock().file()?.info.revision())).collect();
+        let revisions: Vec<_> = files
+            .iter()
+            .filter_map(|inode| Some(inode.state.lock().file()?.info.revision()))
+            .collect();
         self.client.sessions().find_unchanged(&revisions).await.ok().map(BTreeSet::from_iter)
     }
 

@@ -62,7 +62,9 @@ impl OpenFile {
 
     /// Fails if changes to the file were lost while this handle was open.
     ///
-    /// The error is permanent, because a program could miss a single report. The kernel turns an error in the middle of a large write into a short count, and shells ignore errors from `close`.
+    /// The error is permanent, because a program could miss a single report. The kernel turns an
+    /// error in the middle of a large write into a short count, and shells ignore errors from
+    /// `close`.
     pub fn check(&self) -> Result<(), Errno> {
         self.inode.state.lock().check_losses(self.losses)
     }
@@ -111,7 +113,8 @@ impl Volume {
 
         let id = self.reserved_ids.take(&self.client).await?;
         let now = Instant::now();
-        let mut state = InodeState::new(id, Lifecycle::created(path, flags, is_sealed), attributes, now);
+        let mut state =
+            InodeState::new(id, Lifecycle::created(path, flags, is_sealed), attributes, now);
         state.handle_created_in(parent.id, &parent.state.lock());
         let inode = self.live.create_named(name, state, now);
 
@@ -130,7 +133,8 @@ impl Volume {
     ) -> Result<OpenFile, Errno> {
         self.require(parent, Right::Write.into()).await?;
         if parent.is_sealed() {
-            // A versioned bucket would refuse to link the file. This error makes programs fall back to a named file.
+            // A versioned bucket would refuse to link the file. This error makes programs fall back
+            // to a named file.
             return Err(Errno::OPNOTSUPP);
         }
 
@@ -138,13 +142,20 @@ impl Volume {
         let mut state = InodeState::new(id, Lifecycle::Nameless, attributes, Instant::now());
         state.handle_created_in(parent.id, &parent.state.lock());
 
-        // Reuse the directory's space estimate, which saves the writes a request. If the writes are then lost, linking the file fails.
+        // Reuse the directory's space estimate, which saves the writes a request. If the writes are
+        // then lost, linking the file fails.
         let space = self.space_in(parent).await?;
         Ok(self.open_created(&self.live.create(state), flags, space))
     }
 
-    /// Opens a file that was just created. Its first writes rely on `space`, if there is an estimate.
-    fn open_created(&self, inode: &Arc<Inode>, flags: i32, space: Option<SpaceEstimate>) -> OpenFile {
+    /// Opens a file that was just created. Its first writes rely on `space`, if there is an
+    /// estimate.
+    fn open_created(
+        &self,
+        inode: &Arc<Inode>,
+        flags: i32,
+        space: Option<SpaceEstimate>,
+    ) -> OpenFile {
         let file = OpenFile::new(inode, flags, self.client.history());
         if let Some(estimate) = space {
             inode.state.lock().adopt_space(estimate);
@@ -163,7 +174,12 @@ impl Volume {
     }
 
     /// Opens a file. The handle sees every change that any client stored before this call.
-    pub async fn open(self: &Arc<Self>, inode: &Arc<Inode>, flags: i32, author: Author) -> Result<OpenFile, Errno> {
+    pub async fn open(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        flags: i32,
+        author: Author,
+    ) -> Result<OpenFile, Errno> {
         self.confirm(inode).await?;
         self.require(inode, needed_rights(flags)).await?;
 
@@ -177,7 +193,14 @@ impl Volume {
 
         self.drop_outdated_cache(inode).await;
         if flags & O_TRUNC != 0 {
-            self.truncate(inode, self.lock_inode(inode).await, 0, AttributeChange::default(), author).await?;
+            self.truncate(
+                inode,
+                self.lock_inode(inode).await,
+                0,
+                AttributeChange::default(),
+                author,
+            )
+            .await?;
         }
         Ok(file)
     }
@@ -193,7 +216,8 @@ impl Volume {
         let lock = self.lock_inode(inode).await;
         let mut validity = self.refresh(inode).await?;
         if validity == Validity::Undecided {
-            // Both this mount and another client have changed the file. The commit combines the changes.
+            // Both this mount and another client have changed the file. The commit combines the
+            // changes.
             let _lock = self.store(inode, lock).await?;
             validity = self.refresh(inode).await?;
         }
@@ -218,7 +242,9 @@ impl Volume {
     /// Drafts are skipped: only their own `fsync` or `close` publishes them.
     pub async fn synchronise_directory(self: &Arc<Self>, directory: &Inode) -> Result<(), Errno> {
         for name in self.live.new_files(directory.id) {
-            let Some(inode) = self.live.named(&EntryName::new(directory.id, name)) else { continue };
+            let Some(inode) = self.live.named(&EntryName::new(directory.id, name)) else {
+                continue;
+            };
             let lock = self.lock_inode(&inode).await;
             if inode.state.lock().lifecycle().is_new() {
                 drop(self.store_early(&inode, lock).await?);
@@ -232,7 +258,11 @@ impl Volume {
     ///
     /// A loss that this reports is reported again by the next `fsync`.
     pub async fn flush(self: &Arc<Self>, file: &OpenFile) -> Result<(), Errno> {
-        if self.has_further_descriptor(file).await { file.check() } else { self.store_open(file).await }
+        if self.has_further_descriptor(file).await {
+            file.check()
+        } else {
+            self.store_open(file).await
+        }
     }
 
     /// Stores an open file, and fails if any of its changes were lost while it was open.
@@ -240,7 +270,8 @@ impl Volume {
         let start = Instant::now();
         let lock = self.lock_inode(&file.inode).await;
 
-        // After waiting a whole timeout behind a failing store, report its error instead of trying again. Otherwise each queued program would add another timeout.
+        // After waiting a whole timeout behind a failing store, report its error instead of trying
+        // again. Otherwise each queued program would add another timeout.
         let outcome = match file.inode.store_error() {
             Some(error) if start.elapsed() >= self.settings.timeout => {
                 drop(lock);
@@ -261,7 +292,8 @@ impl Volume {
         if file.is_writer {
             let lock = self.lock_inode(&file.inode).await;
 
-            // Store only for the last writer or a mapping. This request arrives late, so the pending changes may belong to the next program that opened the file.
+            // Store only for the last writer or a mapping. This request arrives late, so the
+            // pending changes may belong to the next program that opened the file.
             let is_last_writer = file.inode.state.lock().handles().has_single_writer();
             let awaits_retry = file.inode.store_error().is_some();
             if !awaits_retry && (is_last_writer || file.is_mapped.load(Ordering::Relaxed)) {

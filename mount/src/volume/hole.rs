@@ -1,6 +1,8 @@
-//! Finds the holes and the data of a file, with its pending changes: `SEEK_HOLE` and `SEEK_DATA` of lseek(2).
+//! Finds the holes and the data of a file, with its pending changes: `SEEK_HOLE` and `SEEK_DATA` of
+//! lseek(2).
 //!
-//! A reported hole must have only zeros, because programs skip it. Zeros that were written count as data.
+//! A reported hole must have only zeros, because programs skip it. Zeros that were written count as
+//! data.
 
 use super::{OpenFile, Volume};
 use crate::dirty::DirtyBytes;
@@ -14,14 +16,21 @@ impl Volume {
     /// Returns the offset of the next hole or data at or after `offset`.
     ///
     /// The end of the file counts as a hole.
-    pub async fn find_next(self: &Arc<Self>, file: &OpenFile, offset: u64, kind: SpanKind) -> Result<u64, Errno> {
+    pub async fn find_next(
+        self: &Arc<Self>,
+        file: &OpenFile,
+        offset: u64,
+        kind: SpanKind,
+    ) -> Result<u64, Errno> {
         let size = file.inode.size();
         if offset >= size {
             return Err(Errno::NXIO);
         }
 
         let find = || {
-            self.with_current_revision(file, move || self.find_in_cached_revision(file, (offset..size).into(), kind))
+            self.with_current_revision(file, move || {
+                self.find_in_cached_revision(file, (offset..size).into(), kind)
+            })
         };
         let next_offset = find().await?;
         if kind == SpanKind::Hole {
@@ -57,8 +66,12 @@ impl Volume {
             };
 
             let next_offset = match (bytes, base) {
-                (None, Some(base)) => self.client.find_in_revision(&base, part, kind).await.map_err(stale_errno)?,
-                (None | Some(DirtyBytes::Zero), _) => (kind == SpanKind::Hole).then_some(part.offset),
+                (None, Some(base)) => {
+                    self.client.find_in_revision(&base, part, kind).await.map_err(stale_errno)?
+                }
+                (None | Some(DirtyBytes::Zero), _) => {
+                    (kind == SpanKind::Hole).then_some(part.offset)
+                }
                 (Some(_), _) => (kind == SpanKind::Data).then_some(part.offset),
             };
 

@@ -1,6 +1,7 @@
 //! Lists directories with attributes. An open directory has one page of entries in memory.
 //!
-//! A listing starts with `.` and `..`. It then merges the cluster's entries with this mount's new files, in sorted order. See [`crate::position`].
+//! A listing starts with `.` and `..`. It then merges the cluster's entries with this mount's new
+//! files, in sorted order. See [`crate::position`].
 
 use super::Volume;
 use crate::inode::Inode;
@@ -54,7 +55,8 @@ struct StoredPage {
 impl OpenDirectory {
     /// Moves to a position in the current page. Returns false if it is not in the page.
     fn move_to(&mut self, position: u64) -> bool {
-        // Search from the current entry onwards first, so that equal hashes cannot make a listing repeat itself.
+        // Search from the current entry onwards first, so that equal hashes cannot make a listing
+        // repeat itself.
         let mut indexes = (self.next..self.page.len()).chain(0..self.next);
 
         if let Some(index) = indexes.find(|index| self.page[*index].position == position) {
@@ -77,7 +79,8 @@ impl OpenDirectory {
             names.push((text, ListedName { position, name, entry }));
         };
 
-        // Skip the new files that were stored since the listing began, so that they do not appear twice.
+        // Skip the new files that were stored since the listing began, so that they do not appear
+        // twice.
         for entry in page.entries {
             let name = EntryName::listed(self.inode.id, &entry).name;
             if self.new_files.binary_search(&name).is_err() {
@@ -87,7 +90,8 @@ impl OpenDirectory {
 
         for name in &self.new_files {
             let text = NameBytes::from(name.as_os_str());
-            let is_in_page = text > *after && page.next_after.as_ref().is_none_or(|last| text <= *last);
+            let is_in_page =
+                text > *after && page.next_after.as_ref().is_none_or(|last| text <= *last);
             if is_in_page {
                 add(text, name.clone(), None);
             }
@@ -114,7 +118,10 @@ impl Volume {
     }
 
     /// Returns a handle's open directory, or fails with `EBADF`.
-    pub fn directory(&self, handle: HandleNumber) -> Result<Arc<tokio::sync::Mutex<OpenDirectory>>, Errno> {
+    pub fn directory(
+        &self,
+        handle: HandleNumber,
+    ) -> Result<Arc<tokio::sync::Mutex<OpenDirectory>>, Errno> {
         self.directories.get(handle)
     }
 
@@ -128,7 +135,8 @@ impl Volume {
             self.restart_listing(directory, position).await?;
         }
 
-        // Load pages until one has an entry, because the kernel takes an empty reply for the end of the directory.
+        // Load pages until one has an entry, because the kernel takes an empty reply for the end of
+        // the directory.
         while self.entries(directory).next().is_none() {
             let Some(after) = directory.after.clone() else { break };
             let asked_at = Instant::now();
@@ -154,15 +162,26 @@ impl Volume {
     }
 
     /// Discards the current page, and starts a new listing at a position.
-    async fn restart_listing(&self, directory: &mut OpenDirectory, position: u64) -> Result<(), Errno> {
+    async fn restart_listing(
+        &self,
+        directory: &mut OpenDirectory,
+        position: u64,
+    ) -> Result<(), Errno> {
         directory.inode = self.follow(Arc::clone(&directory.inode)).await?;
-        let after =
-            if position <= AFTER_DOT_DOT { NameBytes::default() } else { self.find_text(directory, position).await? };
+        let after = if position <= AFTER_DOT_DOT {
+            NameBytes::default()
+        } else {
+            self.find_text(directory, position).await?
+        };
 
         directory.page = Vec::new();
         for (dot_position, name) in [(AFTER_DOT, "."), (AFTER_DOT_DOT, "..")] {
             if dot_position > position {
-                directory.page.push(ListedName { position: dot_position, name: name.into(), entry: None });
+                directory.page.push(ListedName {
+                    position: dot_position,
+                    name: name.into(),
+                    entry: None,
+                });
             }
         }
 
@@ -176,11 +195,14 @@ impl Volume {
     /// Requests the page of entries that follows the text `after`.
     async fn list_after(&self, directory: &Inode, after: &NameBytes) -> Result<StoredPage, Errno> {
         let after = if after.is_empty() { None } else { Some(after.clone()) };
-        let limit = (LISTED_ENTRIES_MAX / self.directories.count().max(1)).clamp(1, LIST_PAGE_MAX) as u32;
+        let limit =
+            (LISTED_ENTRIES_MAX / self.directories.count().max(1)).clamp(1, LIST_PAGE_MAX) as u32;
 
         let page = match self.request_entries(directory.id, after, limit).await {
             // An implied directory that disappeared with its last file is listed as empty.
-            Err(Errno::STALE | Errno::NOENT) if directory.state.lock().handle_missing(Instant::now()) => {
+            Err(Errno::STALE | Errno::NOENT)
+                if directory.state.lock().handle_missing(Instant::now()) =>
+            {
                 return Ok(StoredPage { entries: Vec::new(), next_after: None });
             }
             page => page?,
@@ -192,8 +214,13 @@ impl Volume {
 
     /// Returns the text of the entry before a position.
     ///
-    /// If that entry is gone, returns an earlier text. The listing then repeats entries, but misses none.
-    async fn find_text(&self, directory: &OpenDirectory, position: u64) -> Result<NameBytes, Errno> {
+    /// If that entry is gone, returns an earlier text. The listing then repeats entries, but misses
+    /// none.
+    async fn find_text(
+        &self,
+        directory: &OpenDirectory,
+        position: u64,
+    ) -> Result<NameBytes, Errno> {
         if let Some(text) = self.positions.lock().text(directory.inode.id, position) {
             return Ok(text);
         }
@@ -208,7 +235,11 @@ impl Volume {
         let mut cursor = prefix.clone();
         loop {
             let page = self.list_after(&directory.inode, &cursor).await?;
-            if let Some(text) = page.entries.iter().map(ListEntry::text).find(|text| position::after(text) == position)
+            if let Some(text) = page
+                .entries
+                .iter()
+                .map(ListEntry::text)
+                .find(|text| position::after(text) == position)
             {
                 return Ok(text);
             }
@@ -223,7 +254,11 @@ impl Volume {
     /// Passes the page's entries to `add`, until it returns true because its buffer is full.
     ///
     /// `add` receives the position after the entry, the name and the entry.
-    pub fn list(&self, directory: &OpenDirectory, mut add: impl FnMut(u64, &OsStr, &Entry) -> bool) {
+    pub fn list(
+        &self,
+        directory: &OpenDirectory,
+        mut add: impl FnMut(u64, &OsStr, &Entry) -> bool,
+    ) {
         let parent = &directory.inode;
         let now = Instant::now();
         let is_outdated = parent.state.lock().is_listing_outdated(directory.asked_at);
@@ -244,11 +279,16 @@ impl Volume {
                 attributes.number = self.live.number(self.live.parent_of(parent));
             }
 
-            let is_cached = !is_outdated && entry.is_some() && attributes.kind == FileKind::Directory;
+            let is_cached =
+                !is_outdated && entry.is_some() && attributes.kind == FileKind::Directory;
             let remaining_time = (directory.asked_at + CACHE_TIME).saturating_duration_since(now);
             let name_valid = if is_cached { remaining_time } else { Duration::ZERO };
 
-            let kernel_entry = Entry { attributes, attributes_valid: name_valid.min(attributes.valid), name_valid };
+            let kernel_entry = Entry {
+                attributes,
+                attributes_valid: name_valid.min(attributes.valid),
+                name_valid,
+            };
             let is_full = add(*position, name, &kernel_entry);
             if is_full {
                 return;

@@ -1,7 +1,9 @@
-//! Takes and releases locks. Locking brings all open files up to date, and unlocking first stores what was written under locks.
+//! Takes and releases locks. Locking brings all open files up to date, and unlocking first stores
+//! what was written under locks.
 //!
-//! Changes to one file's locks run one at a time. If one is interrupted or fails, the cluster may have more locks than the
-//! table. The file is then *unsettled*, until [`session`](super::session) has sent the table's claim again.
+//! Changes to one file's locks run one at a time. If one is interrupted or fails, the cluster may
+//! have more locks than the table. The file is then *unsettled*, until [`session`](super::session)
+//! has sent the table's claim again.
 
 use super::{OpenFile, Volume};
 use crate::claims::ClaimedFile;
@@ -34,12 +36,14 @@ impl Volume {
         lock: &Lock,
         waits: bool,
     ) -> Result<(), Errno> {
-        // Refuse to lock a draft: a lock belongs to one inode, and each store of a draft creates a new one.
+        // Refuse to lock a draft: a lock belongs to one inode, and each store of a draft creates a
+        // new one.
         if file.inode.is_versioned() {
             return Err(Errno::NOLCK);
         }
 
-        // Store a new file first. Otherwise two mounts that create the same name would lock different files.
+        // Store a new file first. Otherwise two mounts that create the same name would lock
+        // different files.
         if file.inode.is_local() {
             self.store_locked(&file.inode).await?;
             file.check()?;
@@ -47,17 +51,21 @@ impl Volume {
 
         let claimed_file = self.claims.file(&file.inode);
 
-        // Let even a non-blocking `flock` wait briefly, once. The kernel releases an `flock` only after `close` has returned, so another machine's release may be in flight.
+        // Let even a non-blocking `flock` wait briefly, once. The kernel releases an `flock` only
+        // after `close` has returned, so another machine's release may be in flight.
         let mut grace_period = (lock.kind == LockKind::Flock).then_some(FLOCK_RELEASE_TIME);
         loop {
             let next_release = claimed_file.next_release();
             match self.try_lock(file, &claimed_file, locker, lock).await? {
                 None => return Ok(()),
                 Some(Blocker::Local(holder)) if waits => {
-                    let _wait = self.claims.begin_local_wait(claimed_file.id(), locker.owner, holder)?;
+                    let _wait =
+                        self.claims.begin_local_wait(claimed_file.id(), locker.owner, holder)?;
                     next_release.await;
                 }
-                Some(Blocker::Remote) if waits => self.wait_for_cluster(claimed_file.id(), lock).await?,
+                Some(Blocker::Remote) if waits => {
+                    self.wait_for_cluster(claimed_file.id(), lock).await?
+                }
                 Some(Blocker::Remote) => {
                     let deadline = Instant::now() + grace_period.take().ok_or(Errno::AGAIN)?;
                     timeout_at(deadline, self.wait_for_cluster(claimed_file.id(), lock))
@@ -88,7 +96,8 @@ impl Volume {
         }
 
         if self.claims.covers(id, locker.owner, lock) {
-            // The owner already has this lock, unless the session has ended unnoticed. Ask the cluster.
+            // The owner already has this lock, unless the session has ended unnoticed. Ask the
+            // cluster.
             self.expire_open_files(&file.inode).await;
             return self.confirm_session().await.map(|()| None);
         }
@@ -112,7 +121,8 @@ impl Volume {
                     return Ok(Some(Blocker::Remote));
                 }
                 Some(ClaimOutcome::Granted(file_info)) => {
-                    // First store or drop the changes that were made under lost locks. The new holder must not read bytes that the cluster will refuse.
+                    // First store or drop the changes that were made under lost locks. The new
+                    // holder must not read bytes that the cluster will refuse.
                     for inode in self.files_of_lost_locks() {
                         self.store_locked(&inode).await?;
                     }
@@ -154,8 +164,10 @@ impl Volume {
     /// Waits until no other session has a conflicting lock.
     async fn wait_for_cluster(&self, inode: InodeId, lock: &Lock) -> Result<(), Errno> {
         for tries in 1..u32::MAX {
-            let request = FindConflict { session: self.session.id(), inode, lock: lock.clone(), waits: true };
-            // Pace the requests, because a busy leader replies at once instead of waiting for the release.
+            let request =
+                FindConflict { session: self.session.id(), inode, lock: lock.clone(), waits: true };
+            // Pace the requests, because a busy leader replies at once instead of waiting for the
+            // release.
             let next_try = Instant::now() + LOCK_BACKOFF.after(tries, self.world.entropy.number());
 
             let permit = self.claims.begin_remote_wait().await;
@@ -171,7 +183,12 @@ impl Volume {
     }
 
     /// Returns a lock that conflicts with `lock`. A remote lock has process id zero.
-    pub async fn find_conflict(&self, file: &OpenFile, owner: LockOwner, lock: Lock) -> Result<Option<Lock>, Errno> {
+    pub async fn find_conflict(
+        &self,
+        file: &OpenFile,
+        owner: LockOwner,
+        lock: Lock,
+    ) -> Result<Option<Lock>, Errno> {
         let inode = file.inode.cluster_id();
         if let Some((_, local_lock)) = self.claims.local_conflict(inode, owner, &lock) {
             return Ok(Some(local_lock));
@@ -184,7 +201,8 @@ impl Volume {
 
     /// Weakens an owner's locks in a range to `mode`, or releases them.
     ///
-    /// Must not be interrupted. If this fails, the cluster releases the locks as soon as the file is stored. If the session turns out to have ended, the locks are marked as lost.
+    /// Must not be interrupted. If this fails, the cluster releases the locks as soon as the file
+    /// is stored. If the session turns out to have ended, the locks are marked as lost.
     pub async fn unlock(
         self: &Arc<Self>,
         file: &OpenFile,
@@ -194,7 +212,9 @@ impl Volume {
     ) -> Result<(), Errno> {
         let claimed_file = self.claims.file(&file.inode);
         let _turn = claimed_file.take_turn().await;
-        let Some((strongest_mode, locker)) = self.claims.strongest(claimed_file.id(), owner, &range) else {
+        let Some((strongest_mode, locker)) =
+            self.claims.strongest(claimed_file.id(), owner, &range)
+        else {
             return Ok(());
         };
         if Some(strongest_mode) <= mode {
@@ -224,14 +244,23 @@ impl Volume {
     }
 
     /// Returns the strongest lock of an owner in a range.
-    pub fn strongest_lock(&self, file: &OpenFile, owner: LockOwner, range: &Range<u64>) -> Option<LockMode> {
+    pub fn strongest_lock(
+        &self,
+        file: &OpenFile,
+        owner: LockOwner,
+        range: &Range<u64>,
+    ) -> Option<LockMode> {
         self.claims.strongest(file.inode.cluster_id(), owner, range).map(|(mode, _)| mode)
     }
 
     /// Handles a `close` by the lockers that match `closes`.
     ///
     /// Forgets their lost locks, and returns the matching owners that still hold locks.
-    pub fn close_lockers(&self, file: &OpenFile, closes: impl Fn(&Locker) -> bool) -> Vec<LockOwner> {
+    pub fn close_lockers(
+        &self,
+        file: &OpenFile,
+        closes: impl Fn(&Locker) -> bool,
+    ) -> Vec<LockOwner> {
         self.claims.close_lockers(file.inode.cluster_id(), closes)
     }
 
@@ -242,7 +271,11 @@ impl Volume {
     }
 
     /// Returns the session if a handle's file is locked. Fails if the handle has lost a lock.
-    pub fn session_of_handle(&self, file: &OpenFile, handle: HandleNumber) -> Result<Option<SessionId>, Errno> {
+    pub fn session_of_handle(
+        &self,
+        file: &OpenFile,
+        handle: HandleNumber,
+    ) -> Result<Option<SessionId>, Errno> {
         let has_locks = self.claims.check_handle(file.inode.cluster_id(), handle)?;
         Ok(if has_locks { self.session.id() } else { None })
     }

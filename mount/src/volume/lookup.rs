@@ -1,4 +1,5 @@
-//! Resolves names and inode numbers to inodes. [`crate::walk`] explains when a listing can answer a lookup.
+//! Resolves names and inode numbers to inodes. [`crate::walk`] explains when a listing can answer a
+//! lookup.
 
 use super::Volume;
 use crate::inode::Inode;
@@ -17,7 +18,8 @@ use tokio::time::Instant;
 impl Volume {
     /// Returns the inode with this number, for a request from `thread`.
     ///
-    /// Fails with `ESTALE` if the inode is gone, or if the thread reached it through a wrong guess. The kernel then looks up the name again.
+    /// Fails with `ESTALE` if the inode is gone, or if the thread reached it through a wrong guess.
+    /// The kernel then looks up the name again.
     pub async fn inode(&self, number: InodeNumber, thread: u32) -> Result<Arc<Inode>, Errno> {
         let id = self.live.id(number);
 
@@ -26,7 +28,11 @@ impl Volume {
         if let Some(name) = guessed_name {
             let asked_at = Instant::now();
             let reply = self.find(&name).await?;
-            return self.live.enter_found(&name, &reply, asked_at).filter(|inode| inode.id == id).ok_or(Errno::STALE);
+            return self
+                .live
+                .enter_found(&name, &reply, asked_at)
+                .filter(|inode| inode.id == id)
+                .ok_or(Errno::STALE);
         }
 
         let cached_inode = self.inodes.lock().get(id);
@@ -44,7 +50,8 @@ impl Volume {
 
     /// Returns `inode`, or its successor if it is an implied directory that was recreated.
     ///
-    /// An implied directory disappears with its last file, and returns as a new inode. A program that stays in it sees an empty directory, and later the new files.
+    /// An implied directory disappears with its last file, and returns as a new inode. A program
+    /// that stays in it sees an empty directory, and later the new files.
     pub(super) async fn follow(&self, inode: Arc<Inode>) -> Result<Arc<Inode>, Errno> {
         let Some(name) = inode.state.lock().links().implied_name() else { return Ok(inode) };
         if inode.state.lock().may_have_disappeared(Instant::now()) {
@@ -62,7 +69,9 @@ impl Volume {
         let name = EntryName::new(parent.id, name.name);
         let asked_at = Instant::now();
         let reply = self.find(&name).await?;
-        let Some(successor) = self.live.enter_found(&name, &reply, asked_at) else { return Ok(inode) };
+        let Some(successor) = self.live.enter_found(&name, &reply, asked_at) else {
+            return Ok(inode);
+        };
         if !successor.state.lock().is_directory() {
             return Ok(inode);
         }
@@ -92,7 +101,12 @@ impl Volume {
     }
 
     /// Looks up a name among the new files, in a recent listing, or else in the cluster.
-    pub async fn look_up(&self, parent: &Inode, name: &OsStr, thread: u32) -> Result<Arc<Inode>, Errno> {
+    pub async fn look_up(
+        &self,
+        parent: &Inode,
+        name: &OsStr,
+        thread: u32,
+    ) -> Result<Arc<Inode>, Errno> {
         let name = EntryName::new(parent.id, name);
         self.walks.lock().handle_lookup(thread, parent.id);
         let creation = parent.state.lock().take_creation_run();
@@ -109,20 +123,25 @@ impl Volume {
 
         let asked_at = Instant::now();
         let was_gone = parent.awaits_return();
-        let (reply, ()) = tokio::join!(biased; self.find(&name), self.prepare_creation(parent, creation));
+        let (reply, ()) =
+            tokio::join!(biased; self.find(&name), self.prepare_creation(parent, creation));
         let reply = match reply {
             // An implied directory that disappeared with its last file counts as empty.
-            Err(Errno::STALE) if parent.state.lock().handle_missing(asked_at) && was_gone => Err(Errno::NOENT),
+            Err(Errno::STALE) if parent.state.lock().handle_missing(asked_at) && was_gone => {
+                Err(Errno::NOENT)
+            }
             reply => reply,
         }?;
 
-        let comparison = reply.entry.as_ref().map(|entry| self.live.compare(&name, entry, asked_at));
+        let comparison =
+            reply.entry.as_ref().map(|entry| self.live.compare(&name, entry, asked_at));
         let must_repeat = self.walks.lock().handle_found(thread, &name, comparison, Instant::now());
         if must_repeat {
             return Err(Errno::STALE);
         }
 
-        // The reply's rights are also the parent's, unless the entry is a directory, which can have its own grants.
+        // The reply's rights are also the parent's, unless the entry is a directory, which can have
+        // its own grants.
         if !matches!(reply.entry, Some(ListEntry::Directory(_))) {
             parent.state.lock().handle_rules(&reply);
         }
@@ -131,7 +150,8 @@ impl Volume {
 
     /// Checks that the mount's user has these rights on an inode.
     ///
-    /// Fails with `EACCES`, or with `EROFS` in a read-only mirror. The cluster checks each request too, but it sees buffered writes only after their calls have returned.
+    /// Fails with `EACCES`, or with `EROFS` in a read-only mirror. The cluster checks each request
+    /// too, but it sees buffered writes only after their calls have returned.
     pub async fn require(&self, inode: &Inode, rights: Rights) -> Result<(), Errno> {
         if rights.has(Right::Write) {
             inode.check_mutable()?;
@@ -162,7 +182,8 @@ impl Volume {
         let after = Some(NameBytes::from(&name.path()?.name));
         let asked_at = Instant::now();
         let page = match self.request_entries(name.directory, after, LISTED_AHEAD_ENTRIES).await {
-            // Skip the prefetch: the lookup must succeed even if the user may not list the directory.
+            // Skip the prefetch: the lookup must succeed even if the user may not list the
+            // directory.
             Err(Errno::ACCESS) => return Ok(()),
             page => page?,
         };
@@ -180,9 +201,11 @@ impl Volume {
 
     /// Looks up a name in the cluster.
     ///
-    /// Also caches a small file's chunk locations from the reply, which saves its first read a request.
+    /// Also caches a small file's chunk locations from the reply, which saves its first read a
+    /// request.
     async fn find(&self, name: &EntryName) -> Result<FoundEntry, Errno> {
-        let OpenedEntry { entry, rights, is_sealed, is_read_only, locations } = self.request_name(name).await?;
+        let OpenedEntry { entry, rights, is_sealed, is_read_only, locations } =
+            self.request_name(name).await?;
         if let Some(ListEntry::File(file)) = &entry {
             self.locations.lock().insert(file, locations, Instant::now());
         }

@@ -1,6 +1,8 @@
 //! Merges a file's extents in the background when a commit has left it fragmented.
 //!
-//! A merge does not lock the inode or change its revision, so reads and writes continue. It keeps running after the file is closed. Abandoning a merge is harmless, because a later commit requests it again.
+//! A merge does not lock the inode or change its revision, so reads and writes continue. It keeps
+//! running after the file is closed. Abandoning a merge is harmless, because a later commit
+//! requests it again.
 
 use super::Volume;
 use crate::job::run_jobs_during;
@@ -68,7 +70,9 @@ impl Volume {
                     Err(error) if failures == MERGE_TRIES_MAX => {
                         tracing::warn!(inode = %id, %error, "could not merge a file")
                     }
-                    Err(_) => sleep(MERGE_BACKOFF.after(failures, self.world.entropy.number())).await,
+                    Err(_) => {
+                        sleep(MERGE_BACKOFF.after(failures, self.world.entropy.number())).await
+                    }
                 }
             }
 

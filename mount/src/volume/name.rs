@@ -6,7 +6,9 @@ use crate::inode::{Inode, WriteLock};
 use crate::names::EntryName;
 use dfs_client::{ClientError, FileTarget, Tree};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{BucketRefusal, ExchangeNames, FileAttributes, ListEntry, MoveName, MovedName};
+use dfs_core::wire::metadata::{
+    BucketRefusal, ExchangeNames, FileAttributes, ListEntry, MoveName, MovedName,
+};
 use rustix::io::Errno;
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -44,7 +46,8 @@ impl Volume {
 
         let is_first_name = inode.state.lock().links().is_nameless();
         if is_first_name {
-            // Refuse to link a file that has ever lost changes, because other clients would see it incomplete.
+            // Refuse to link a file that has ever lost changes, because other clients would see it
+            // incomplete.
             inode.state.lock().check_losses(0)?;
         }
 
@@ -59,7 +62,11 @@ impl Volume {
     }
 
     /// Gives a formerly nameless file the replication factor of its new directory.
-    async fn inherit_replication(&self, entry: &ListEntry, parent: &Inode) -> Result<(), ClientError> {
+    async fn inherit_replication(
+        &self,
+        entry: &ListEntry,
+        parent: &Inode,
+    ) -> Result<(), ClientError> {
         let tree = self.client.tree();
         let replication = tree.replication(FileTarget::Inode(parent.id)).await?.copies;
         if matches!(entry, ListEntry::File(file) if file.replication != replication) {
@@ -70,7 +77,8 @@ impl Volume {
 
     /// Unlinks a file, or removes an empty directory.
     ///
-    /// The request names the expected inode, because the kernel checked the permissions and the type of only that inode.
+    /// The request names the expected inode, because the kernel checked the permissions and the
+    /// type of only that inode.
     pub async fn remove(
         self: &Arc<Self>,
         parent: &Inode,
@@ -127,7 +135,9 @@ impl Volume {
         // Lock the replaced file, so that its first commit cannot race with this rename.
         let replaced_inode = self.live.named(&new).filter(|other| other.id != inode.id);
         let _lock = match &replaced_inode {
-            Some(other) if !self.live.new_files(other.id).is_empty() => return Err(Errno::NOTEMPTY),
+            Some(other) if !self.live.new_files(other.id).is_empty() => {
+                return Err(Errno::NOTEMPTY);
+            }
             Some(other) => Some(self.lock_decided(other).await?),
             None => None,
         };

@@ -1,10 +1,13 @@
-//! Requests inodes, names and listings from the cluster, either from the live tree or from a snapshot.
+//! Requests inodes, names and listings from the cluster, either from the live tree or from a
+//! snapshot.
 
 use super::Volume;
 use crate::error::errno;
 use crate::names::EntryName;
 use dfs_client::{FileTarget, InodeId, NameBytes};
-use dfs_core::wire::metadata::{EntryPage, FoundEntry, ListInSnapshot, ListLevel, OpenInSnapshot, OpenedEntry};
+use dfs_core::wire::metadata::{
+    EntryPage, FoundEntry, ListInSnapshot, ListLevel, OpenInSnapshot, OpenedEntry,
+};
 use rustix::io::Errno;
 
 impl Volume {
@@ -14,8 +17,12 @@ impl Volume {
             return self.client.tree().find_with_rights(FileTarget::Inode(id)).await.map_err(errno);
         };
 
-        let OpenedEntry { entry, rights, is_sealed, is_read_only, .. } =
-            self.client.tree().open_in_snapshot(&OpenInSnapshot { start, name: None }).await.map_err(errno)?;
+        let OpenedEntry { entry, rights, is_sealed, is_read_only, .. } = self
+            .client
+            .tree()
+            .open_in_snapshot(&OpenInSnapshot { start, name: None })
+            .await
+            .map_err(errno)?;
         Ok(FoundEntry { entry, rights, is_sealed, is_read_only })
     }
 
@@ -25,7 +32,9 @@ impl Volume {
         let path = name.path()?;
 
         match self.live.in_snapshot(name.directory)? {
-            Some(start) => tree.open_in_snapshot(&OpenInSnapshot { start, name: Some(path.name) }).await,
+            Some(start) => {
+                tree.open_in_snapshot(&OpenInSnapshot { start, name: Some(path.name) }).await
+            }
             None => tree.open(FileTarget::Path(path)).await,
         }
         .map_err(errno)
@@ -40,8 +49,18 @@ impl Volume {
     ) -> Result<EntryPage, Errno> {
         let tree = self.client.tree();
         match self.live.in_snapshot(start)? {
-            Some(directory) => tree.list_in_snapshot(ListInSnapshot { directory, after, limit }).await,
-            None => tree.list_level_page(&ListLevel { start, prefix: NameBytes::default(), after, limit }).await,
+            Some(directory) => {
+                tree.list_in_snapshot(ListInSnapshot { directory, after, limit }).await
+            }
+            None => {
+                tree.list_level_page(&ListLevel {
+                    start,
+                    prefix: NameBytes::default(),
+                    after,
+                    limit,
+                })
+                .await
+            }
         }
         .map_err(errno)
     }

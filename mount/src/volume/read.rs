@@ -4,7 +4,9 @@ use super::{OpenFile, Volume};
 use crate::dirty::DirtyBytes;
 use crate::error::stale_errno;
 use crate::inode::Inode;
-use crate::limit::{CACHE_TIME, PARALLEL_IN_ORDER, READ_AHEAD_BYTES_MAX, REQUEST_BYTES_MAX, chunks_in_memory};
+use crate::limit::{
+    CACHE_TIME, PARALLEL_IN_ORDER, READ_AHEAD_BYTES_MAX, REQUEST_BYTES_MAX, chunks_in_memory,
+};
 use crate::part_source::PartSource;
 use bytes::{Bytes, BytesMut};
 use dfs_client::{ClientError, DownloadRequest, FileReader, FileRevision, Source};
@@ -78,7 +80,8 @@ impl Volume {
             state.is_expired()
         };
 
-        // Refresh an expired file here, because the kernel does not check attributes before it fills a mapping's pages.
+        // Refresh an expired file here, because the kernel does not check attributes before it
+        // fills a mapping's pages.
         if is_expired {
             self.update_attributes(&file.inode).await?;
         }
@@ -88,7 +91,8 @@ impl Volume {
 
     /// Fails with `EIO` if a cluster recovery rolled the file back while this handle was open.
     pub fn check_revision(&self, file: &OpenFile) -> Result<(), Errno> {
-        let is_lost = file.history != self.client.history() && file.inode.state.lock().is_rolled_back();
+        let is_lost =
+            file.history != self.client.history() && file.inode.state.lock().is_rolled_back();
         let was_lost = file.has_lost_revision.fetch_or(is_lost, Ordering::Relaxed);
         if was_lost || is_lost { Err(Errno::IO) } else { Ok(()) }
     }
@@ -113,21 +117,32 @@ impl Volume {
     }
 
     /// Reads a range from the cached revision and the pending changes.
-    async fn read_cached_revision(self: &Arc<Self>, file: &OpenFile, span: FileSpan) -> Result<Bytes, Errno> {
+    async fn read_cached_revision(
+        self: &Arc<Self>,
+        file: &OpenFile,
+        span: FileSpan,
+    ) -> Result<Bytes, Errno> {
         let bytes = span.length.clamp(BLOCK_BYTES.into(), REQUEST_BYTES_MAX as u64) as u32;
 
         loop {
             // Take the memory from both budgets: the file's and the mount's.
-            let memory = (file.inode.reading.acquire_many(bytes).await, self.memory.reserve_read(bytes).await);
+            let memory = (
+                file.inode.reading.acquire_many(bytes).await,
+                self.memory.reserve_read(bytes).await,
+            );
             file.check_readable().and(self.check_revision(file))?;
 
             match self.plan_read(&file.inode, span) {
-                ReadPlan::Stored(base, span) => return self.read_stored(file, base, span).await.map_err(stale_errno),
+                ReadPlan::Stored(base, span) => {
+                    return self.read_stored(file, base, span).await.map_err(stale_errno);
+                }
                 ReadPlan::Changed(mut source) => {
                     let mut bytes = BytesMut::with_capacity(span.length as usize);
                     while !source.parts.is_empty() {
-                        let piece =
-                            source.read(usize::MAX).await.map_err(|error| stale_errno(ClientError::Source(error)))?;
+                        let piece = source
+                            .read(usize::MAX)
+                            .await
+                            .map_err(|error| stale_errno(ClientError::Source(error)))?;
                         bytes.extend_from_slice(&piece);
                     }
                     return Ok(bytes.freeze());
@@ -146,7 +161,9 @@ impl Volume {
 
         match (&state.pending().dirty().parts(span)[..], state.base()) {
             ([(_, None)], Some(base)) => ReadPlan::Stored(Arc::clone(base), span),
-            (parts, _) if parts.iter().any(|(_, bytes)| *bytes == Some(DirtyBytes::Streamed)) => ReadPlan::Streamed,
+            (parts, _) if parts.iter().any(|(_, bytes)| *bytes == Some(DirtyBytes::Streamed)) => {
+                ReadPlan::Streamed
+            }
             _ => ReadPlan::Changed(Box::new(self.buffer.source(&self.client, &state, &[span]))),
         }
     }
@@ -162,17 +179,25 @@ impl Volume {
         let run = if read_ahead.position == span.offset { read_ahead.run } else { 0 };
 
         let can_continue = |reader: &FileReader| {
-            run > 0 && reader.file().revision() == base.info.revision() && reader.remaining() >= span.length
+            run > 0
+                && reader.file().revision() == base.info.revision()
+                && reader.remaining() >= span.length
         };
         let prefetch = read_ahead.prefetch.take().filter(|prefetch| can_continue(&prefetch.reader));
         let running_reader = prefetch.map(|prefetch| (prefetch.reader, prefetch.memory));
         read_ahead.position = span.end();
         read_ahead.run = run + span.length;
 
-        let Some((mut reader, memory)) = running_reader.or_else(|| self.start_reading_ahead(&base, span, run)) else {
+        let Some((mut reader, memory)) =
+            running_reader.or_else(|| self.start_reading_ahead(&base, span, run))
+        else {
             // Read only this range. Unlock first, so that random reads can run concurrently.
             drop(read_ahead);
-            return read_exact(&mut self.reader(base, span, &DownloadRequest::default()), span.length).await;
+            return read_exact(
+                &mut self.reader(base, span, &DownloadRequest::default()),
+                span.length,
+            )
+            .await;
         };
 
         let bytes = read_exact(&mut reader, span.length).await?;
@@ -184,31 +209,45 @@ impl Volume {
 
     /// Starts to download `span` and the bytes after it.
     ///
-    /// `run` is the number of bytes that were read sequentially before `span`. Returns `None` if there is nothing to read ahead, or no free memory.
+    /// `run` is the number of bytes that were read sequentially before `span`. Returns `None` if
+    /// there is nothing to read ahead, or no free memory.
     fn start_reading_ahead(
         &self,
         base: &Arc<FileRevision>,
         span: FileSpan,
         run: u64,
     ) -> Option<(FileReader, OwnedSemaphorePermit)> {
-        let length = run.saturating_mul(AHEAD_FACTOR).min(base.info.size.saturating_sub(span.offset));
+        let length =
+            run.saturating_mul(AHEAD_FACTOR).min(base.info.size.saturating_sub(span.offset));
         if length <= span.length {
             return None;
         }
 
         PARALLEL_IN_ORDER.into_iter().find_map(|parallel| {
-            let bytes = length.min(chunks_in_memory(parallel) as u64 * u64::from(base.info.chunk_size.bytes()));
-            // Shorten the range if the chunks are so large that those in flight would exceed the memory for reading ahead.
-            let length = if bytes > READ_AHEAD_BYTES_MAX as u64 { READ_AHEAD_BYTES_MAX as u64 / 2 } else { length };
+            let bytes = length
+                .min(chunks_in_memory(parallel) as u64 * u64::from(base.info.chunk_size.bytes()));
+            // Shorten the range if the chunks are so large that those in flight would exceed the
+            // memory for reading ahead.
+            let length = if bytes > READ_AHEAD_BYTES_MAX as u64 {
+                READ_AHEAD_BYTES_MAX as u64 / 2
+            } else {
+                length
+            };
 
             let memory = self.memory.try_reserve_read_ahead(bytes.min(length) as u32)?;
-            let request = DownloadRequest { parallel: Some(parallel), ..DownloadRequest::default() };
+            let request =
+                DownloadRequest { parallel: Some(parallel), ..DownloadRequest::default() };
             Some((self.reader(Arc::clone(base), FileSpan { length, ..span }, &request), memory))
         })
     }
 
     /// Starts a download, using the chunk locations from a recent lookup if there are any.
-    fn reader(&self, file: Arc<FileRevision>, span: FileSpan, request: &DownloadRequest) -> FileReader {
+    fn reader(
+        &self,
+        file: Arc<FileRevision>,
+        span: FileSpan,
+        request: &DownloadRequest,
+    ) -> FileReader {
         let locations = self.locations.lock().get(&file.info, Instant::now());
         self.client.read_located(file, locations, vec![span], request)
     }

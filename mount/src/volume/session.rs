@@ -1,7 +1,8 @@
-//! Maintains the mount's session: renews it, holds open files that have no name, and resends unsettled claims.
+//! Maintains the mount's session: renews it, holds open files that have no name, and resends
+//! unsettled claims.
 //!
-//! The mount opens a session with its first claim. The client resumes it if it has expired and that is safe. When it has ended for good,
-//! the next claim opens another one.
+//! The mount opens a session with its first claim. The client resumes it if it has expired and that
+//! is safe. When it has ended for good, the next claim opens another one.
 
 use super::Volume;
 use crate::claims::{AwaitedChange, ClaimedFile};
@@ -59,7 +60,8 @@ impl Volume {
         }
 
         if self.session.is_current(session) {
-            // Mark the locks as lost first. If that panics, their changes still name the ended session, and are refused.
+            // Mark the locks as lost first. If that panics, their changes still name the ended
+            // session, and are refused.
             let locked_files = self.claims.handle_session_end();
             self.session.handle_ended();
 
@@ -68,10 +70,13 @@ impl Volume {
                 file.wake_waiters();
             }
 
-            // Store or drop the changes that were made under the lost locks now, so that other programs do not add to them.
+            // Store or drop the changes that were made under the lost locks now, so that other
+            // programs do not add to them.
             for inode in self.files_of_lost_locks() {
                 let volume = Arc::clone(self);
-                self.world.scope.spawn_transient(TaskName::FileStore, async move { volume.store_locked(&inode).await });
+                self.world.scope.spawn_transient(TaskName::FileStore, async move {
+                    volume.store_locked(&inode).await
+                });
             }
         }
 
@@ -94,14 +99,19 @@ impl Volume {
         }
 
         let outcome = self.store(inode, self.lock_inode(inode).await).await.map(drop);
-        // Ignore the error if the changes were dropped, because the file's handles report that loss.
+        // Ignore the error if the changes were dropped, because the file's handles report that
+        // loss.
         if inode.has_changes() { outcome } else { Ok(()) }
     }
 
     /// Stores all changes that must be visible before the cluster releases a file's locks.
     ///
-    /// These are the file's own changes, other files' changes that were made under any lock, and interrupted name changes.
-    pub(super) async fn store_before_release(self: &Arc<Self>, file: &ClaimedFile) -> Result<(), Errno> {
+    /// These are the file's own changes, other files' changes that were made under any lock, and
+    /// interrupted name changes.
+    pub(super) async fn store_before_release(
+        self: &Arc<Self>,
+        file: &ClaimedFile,
+    ) -> Result<(), Errno> {
         if self.claims.state(file.id()) != ClaimState::Released {
             return Ok(());
         }
@@ -110,7 +120,8 @@ impl Volume {
         self.store_locked(file.inode()).await?;
 
         for inode in self.changed_files() {
-            // Skip another locked file whose store is failing. It should delay only the release of its own locks.
+            // Skip another locked file whose store is failing. It should delay only the release of
+            // its own locks.
             let is_exempt = inode.store_error().is_some() && self.claims.knows(inode.cluster_id());
             if inode.state.lock().is_guarded_by_lock() && !is_exempt {
                 self.store_locked(&inode).await?;
@@ -131,7 +142,8 @@ impl Volume {
         let session = self.session.get_or_open(&self.client, &self.settings).await?;
         let claim = self.claims.claim(file.id());
         match self.unless_ended(&session, session.claim(file.id(), claim.clone()).await)? {
-            // A conflict is unexpected, because the claim contains only locks that the cluster has granted.
+            // A conflict is unexpected, because the claim contains only locks that the cluster has
+            // granted.
             Some(ClaimOutcome::Conflict) => return Err(Errno::IO),
             Some(_) if self.session.is_current(&session) => {
                 self.claims.handle_claimed(file.id(), claim.as_deref());
@@ -150,7 +162,8 @@ impl Volume {
             let Some(session) = self.session.current() else { continue };
             let lease = self.unless_ended(&session, session.renew().await).ok().flatten();
             // Cap the interval, because an operator may shorten the lease at any time.
-            interval = lease.map_or(CACHE_TIME, |lease| (lease / RENEWALS_PER_LEASE).min(2 * CACHE_TIME));
+            interval =
+                lease.map_or(CACHE_TIME, |lease| (lease / RENEWALS_PER_LEASE).min(2 * CACHE_TIME));
         }
     }
 
@@ -188,7 +201,8 @@ impl Volume {
     ///
     /// Also refreshes all open files after a cluster recovery.
     pub(super) async fn check_open_files(self: Arc<Self>) -> Infallible {
-        // Start with a full check and no pause, because a panic may have interrupted the last check.
+        // Start with a full check and no pause, because a panic may have interrupted the last
+        // check.
         let mut history = None;
         let mut pause = Duration::ZERO;
 
@@ -199,19 +213,23 @@ impl Volume {
             let files = self.stored_open_files();
             let ids: Vec<InodeId> = files.keys().copied().collect();
 
-            let Ok(unlinked_ids) = self.client.sessions().find_unlinked(&ids).await else { continue };
+            let Ok(unlinked_ids) = self.client.sessions().find_unlinked(&ids).await else {
+                continue;
+            };
             for inode in unlinked_ids.iter().filter_map(|id| files.get(id)) {
                 self.claims.hold(inode);
             }
 
-            // A new history means that the cluster was recovered, so files may have been rolled back.
+            // A new history means that the cluster was recovered, so files may have been rolled
+            // back.
             let previous_history = std::mem::replace(&mut history, self.client.history());
             if previous_history != history {
                 for inode in files.values() {
                     inode.state.lock().expire(Instant::now());
                 }
                 for inode in files.values() {
-                    // Ignore errors: the file stays expired, so the next `stat` or `open` asks again.
+                    // Ignore errors: the file stays expired, so the next `stat` or `open` asks
+                    // again.
                     let _ = self.refresh(inode).await;
                 }
             }

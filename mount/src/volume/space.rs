@@ -1,4 +1,5 @@
-//! Checks space and rights before a write, so that the write itself fails rather than a later `close`.
+//! Checks space and rights before a write, so that the write itself fails rather than a later
+//! `close`.
 
 use super::Volume;
 use crate::error::{StoreError, errno};
@@ -25,8 +26,13 @@ impl Volume {
 
     /// Refreshes a file's rights and free space, if necessary, before a write of `bytes` bytes.
     ///
-    /// Fails if the cluster would refuse every write to the file. The caller must not hold the file's write lock.
-    pub(super) async fn check_write(self: &Arc<Self>, inode: &Arc<Inode>, bytes: u64) -> Result<(), Errno> {
+    /// Fails if the cluster would refuse every write to the file. The caller must not hold the
+    /// file's write lock.
+    pub(super) async fn check_write(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        bytes: u64,
+    ) -> Result<(), Errno> {
         if inode.state.lock().admits_write(bytes, &self.ledger, Instant::now()) {
             return Ok(());
         }
@@ -36,7 +42,8 @@ impl Volume {
             return Ok(());
         }
 
-        // Store earlier writes first, so that they get the rest of the quota. Errors go to the handles of their files.
+        // Store earlier writes first, so that they get the rest of the quota. Errors go to the
+        // handles of their files.
         let mut competing_files = self.changed_files();
         competing_files.retain(|other| other.state.lock().competes_for_space(other.id == inode.id));
         for other in &competing_files {
@@ -57,7 +64,11 @@ impl Volume {
     }
 
     /// Stores a file that was just created in `directory` if a quota may have no space for it.
-    pub async fn check_creation(self: &Arc<Self>, directory: &Inode, inode: &Arc<Inode>) -> Result<(), Errno> {
+    pub async fn check_creation(
+        self: &Arc<Self>,
+        directory: &Inode,
+        inode: &Arc<Inode>,
+    ) -> Result<(), Errno> {
         let estimate = self.space_in(directory).await?;
         let lock = self.lock_inode(inode).await;
         let has_space = inode.state.lock().reserve_creation(estimate, &self.ledger);
@@ -93,7 +104,12 @@ impl Volume {
     /// Without a reply, the space counts as unlimited, so that writes continue during an outage.
     async fn update_space(&self, inode: &Inode) -> Result<(), Errno> {
         let settled = self.ledger.settled();
-        let free = match self.world.scope.timeout(SPACE_WAIT_MAX, Box::pin(self.request_free_quota(inode))).await {
+        let free = match self
+            .world
+            .scope
+            .timeout(SPACE_WAIT_MAX, Box::pin(self.request_free_quota(inode)))
+            .await
+        {
             Ok(Ok(free)) => free,
             Ok(Err(error)) if error.kind() == ErrorKind::Denied => return Err(Errno::ACCESS),
             Ok(Err(_)) | Err(_) => SpaceEstimate::UNLIMITED,
@@ -108,19 +124,26 @@ impl Volume {
         let space = self.request_space(inode).await?;
         self.known_space.lock().handle_nodes_checked(space.are_nodes_full);
 
-        let free = QuotaAmount { bytes: space.free_bytes, files: space.free_files.unwrap_or(u64::MAX) };
+        let free =
+            QuotaAmount { bytes: space.free_bytes, files: space.free_files.unwrap_or(u64::MAX) };
         if !is_scarce(free) {
             return Ok(free);
         }
 
-        // Ask for the quotas themselves, because the free space also drops while storage nodes are offline. This needs the right `list`.
+        // Ask for the quotas themselves, because the free space also drops while storage nodes are
+        // offline. This needs the right `list`.
         let target = FileTarget::Inode(inode.state.lock().charged_inode());
         let Ok(usage) = self.client.tree().usage(target).await else {
             return Ok(free);
         };
 
-        let free_amount = |kind| usage.quotas.iter().filter_map(|quota| quota.room(kind)).min().unwrap_or(u64::MAX);
-        Ok(QuotaAmount { bytes: free_amount(QuotaKind::Bytes), files: free_amount(QuotaKind::Files) })
+        let free_amount = |kind| {
+            usage.quotas.iter().filter_map(|quota| quota.room(kind)).min().unwrap_or(u64::MAX)
+        };
+        Ok(QuotaAmount {
+            bytes: free_amount(QuotaKind::Bytes),
+            files: free_amount(QuotaKind::Files),
+        })
     }
 
     /// Returns true if the cluster was full at the last check, and still is.
@@ -166,7 +189,9 @@ impl Volume {
             outcome,
             Err(ClientError::TooFewNodes { .. }
                 | ClientError::TooFewDomains(_)
-                | ClientError::Refused(Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. })
+                | ClientError::Refused(
+                    Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. }
+                )
                 | ClientError::ChunkUnwritable { .. })
         );
         if lacks_nodes && self.is_full(inode).await { Err(FULL) } else { Ok(outcome?) }
@@ -174,14 +199,16 @@ impl Volume {
 
     /// Asks whether the storage nodes are full, and caches the result. An error counts as no.
     async fn is_full(&self, inode: &Inode) -> bool {
-        let is_full = Box::pin(self.request_space(inode)).await.is_ok_and(|space| space.are_nodes_full);
+        let is_full =
+            Box::pin(self.request_space(inode)).await.is_ok_and(|space| space.are_nodes_full);
         self.known_space.lock().handle_nodes_checked(is_full);
         is_full
     }
 
     /// Requests the space that is available to an inode.
     ///
-    /// For an inode in a snapshot, falls back to the mounted directory, and then to the cluster's root.
+    /// For an inode in a snapshot, falls back to the mounted directory, and then to the cluster's
+    /// root.
     async fn request_space(&self, inode: &Inode) -> Result<Space, ClientError> {
         let candidates = [inode.state.lock().charged_inode(), self.live.root()];
         let id = candidates.into_iter().find(|id| !id.is_in_snapshots()).unwrap_or(InodeId::ROOT);

@@ -34,7 +34,8 @@ pub struct UploadStream {
 }
 
 impl UploadStream {
-    /// Returns true if a write at `offset` should go to a new stream, with chunks of the usual size.
+    /// Returns true if a write at `offset` should go to a new stream, with chunks of the usual
+    /// size.
     pub(super) fn ends_before(&self, offset: u64) -> bool {
         offset >= SHORT_STREAM_BYTES && self.has_small_chunks.load(Ordering::Relaxed)
     }
@@ -44,7 +45,11 @@ impl Volume {
     /// Stores the pending changes, so that all clients see them.
     ///
     /// After an error, the changes are either kept for a retry or dropped.
-    pub(super) async fn store(self: &Arc<Self>, inode: &Arc<Inode>, mut lock: WriteLock) -> Result<WriteLock, Errno> {
+    pub(super) async fn store(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        mut lock: WriteLock,
+    ) -> Result<WriteLock, Errno> {
         if inode.is_versioned() {
             // Finish a failed commit before publishing, because its retry must be identical.
             if inode.is_frozen() {
@@ -53,7 +58,8 @@ impl Volume {
             inode.state.lock().request_publication();
         }
 
-        // Skip a nameless file, which cannot be opened again. But finish an upload that has started, because its space would otherwise stay allocated for days.
+        // Skip a nameless file, which cannot be opened again. But finish an upload that has
+        // started, because its space would otherwise stay allocated for days.
         let has_stream = lock.is_some();
         if inode.is_unreachable() && !has_stream && !inode.is_frozen() {
             return Ok(lock);
@@ -64,7 +70,8 @@ impl Volume {
 
     /// Like [`Volume::store`], but also stores a nameless file, and only stages a draft.
     ///
-    /// Used to free memory, to read streamed bytes, and to link a file. The store runs in its own task, which continues if the caller is interrupted.
+    /// Used to free memory, to read streamed bytes, and to link a file. The store runs in its own
+    /// task, which continues if the caller is interrupted.
     pub(super) async fn store_early(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
@@ -79,9 +86,11 @@ impl Volume {
         let task = self.world.scope.spawn_transient(TaskName::FileStore, async move {
             let earlier_progress = inode.state.lock().resume_store();
             let new_tries = || CommitTries::new(RequestId(volume.world.entropy.wide_number()));
-            let mut progress = earlier_progress.unwrap_or_else(|| StoreProgress { tries: new_tries(), written: None });
+            let mut progress = earlier_progress
+                .unwrap_or_else(|| StoreProgress { tries: new_tries(), written: None });
 
-            let Err(error) = volume.upload_and_commit(&inode, lock.take(), &mut progress).await else {
+            let Err(error) = volume.upload_and_commit(&inode, lock.take(), &mut progress).await
+            else {
                 return Ok(lock);
             };
 
@@ -99,7 +108,10 @@ impl Volume {
     /// Locks an inode, and makes sure that the mount knows whether it exists in the cluster.
     ///
     /// If the outcome of a new file's first commit is unknown, this repeats that commit.
-    pub(super) async fn lock_decided(self: &Arc<Self>, inode: &Arc<Inode>) -> Result<WriteLock, Errno> {
+    pub(super) async fn lock_decided(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+    ) -> Result<WriteLock, Errno> {
         let lock = self.lock_inode(inode).await;
         let is_undecided = inode.state.lock().is_creation_undecided();
         if is_undecided { self.store_early(inode, lock).await } else { Ok(lock) }
@@ -130,7 +142,8 @@ impl Volume {
         }
 
         let memory = self.memory.reserve_upload(bytes).await;
-        let spans: Vec<FileSpan> = ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
+        let spans: Vec<FileSpan> =
+            ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
         let source = self.buffer.source(&self.client, &inode.state.lock(), &spans);
         self.stage(inode, source, memory.parallel, None).await
     }
@@ -138,7 +151,11 @@ impl Volume {
     /// Starts a streaming upload of the sequential writes that end at `offset`.
     ///
     /// Returns `None` if the writes do not qualify, or if there is no memory for another stream.
-    pub(super) fn start_stream(self: &Arc<Self>, inode: &Arc<Inode>, offset: u64) -> Option<UploadStream> {
+    pub(super) fn start_stream(
+        self: &Arc<Self>,
+        inode: &Arc<Inode>,
+        offset: u64,
+    ) -> Option<UploadStream> {
         let mut state = inode.state.lock();
         let run = state.plan_stream(offset)?;
         let UploadMemory { parallel, permit } = self.memory.try_reserve_stream()?;
@@ -146,7 +163,10 @@ impl Volume {
         let (writes, receiver) = mpsc::channel(QUEUED_WRITES_MAX);
         let is_near_start = run.start < SHORT_STREAM_BYTES / 2;
         let has_small_chunks = Arc::<AtomicBool>::default();
-        let source = PartSource { writes: Some(receiver), ..self.buffer.source(&self.client, &state, &[run.into()]) };
+        let source = PartSource {
+            writes: Some(receiver),
+            ..self.buffer.source(&self.client, &state, &[run.into()])
+        };
         state.handle_stream_started();
 
         let volume = Arc::clone(self);
@@ -158,7 +178,8 @@ impl Volume {
                 return volume.stage(&inode, source, parallel, None).await;
             }
 
-            // With erasure coding, start a file of unknown size with small chunks. More of them fit in the same memory.
+            // With erasure coding, start a file of unknown size with small chunks. More of them fit
+            // in the same memory.
             small_chunks_flag.store(true, Ordering::Relaxed);
             let chunk_size = fitting_chunk_size(None);
             let parallel = parallel * (CHUNK_BYTES_DEFAULT / chunk_size.bytes()) as usize;
@@ -177,7 +198,8 @@ impl Volume {
         chunk_size: Option<ChunkSize>,
     ) -> Result<StagedUpload, StoreError> {
         let target = inode.state.lock().upload_target();
-        let request = StageRequest { parallel: Some(parallel), chunk_size, ..StageRequest::new(target) };
+        let request =
+            StageRequest { parallel: Some(parallel), chunk_size, ..StageRequest::new(target) };
         self.unless_full(inode, Box::pin(self.client.stage(source, request))).await
     }
 }

@@ -1,4 +1,5 @@
-//! Starts the mount's background loops, and stops the mount, either cleanly or after a task has failed.
+//! Starts the mount's background loops, and stops the mount, either cleanly or after a task has
+//! failed.
 //!
 //! | a panic in | has this effect | because |
 //! |---|---|---|
@@ -8,10 +9,11 @@
 //! | `fuse`, `final-store` | the mount fails | nothing else does their work |
 //! | a request of the kernel | that request gets `EIO` | the program sees the error |
 //!
-//! The mount also fails if a loop restarts too often, or if its client cannot restart one of its own tasks.
+//! The mount also fails if a loop restarts too often, or if its client cannot restart one of its
+//! own tasks.
 //!
-//! A panic under an inode's lock *poisons* the lock. Its next holder drops the file's pending changes, which may be
-//! inconsistent, and reports them as lost.
+//! A panic under an inode's lock *poisons* the lock. Its next holder drops the file's pending
+//! changes, which may be inconsistent, and reports them as lost.
 
 use super::Volume;
 use crate::error::{MountError, StoreError};
@@ -82,7 +84,9 @@ impl Volume {
     /// Refuses further changes, stores the pending ones, and ends the session.
     pub async fn stop(self: &Arc<Self>) -> Result<(), MountError> {
         let scope = &self.world.scope;
-        let store_all = async { scope.spawn_transient(TaskName::FinalStore, self.clone().store_all()).owned().await };
+        let store_all = async {
+            scope.spawn_transient(TaskName::FinalStore, self.clone().store_all()).owned().await
+        };
 
         tokio::select! {
             biased;
@@ -96,7 +100,12 @@ impl Volume {
         tracing::error!(reason = %failure, "the mount failed; it stores what it can, and exits");
 
         // Use a task, so that another panic cannot hide the first failure.
-        let _ = self.world.scope.spawn_transient(TaskName::FinalStore, self.clone().store_intact_files()).owned().await;
+        let _ = self
+            .world
+            .scope
+            .spawn_transient(TaskName::FinalStore, self.clone().store_intact_files())
+            .owned()
+            .await;
         MountError::Failed(failure)
     }
 
@@ -125,7 +134,8 @@ impl Volume {
         self.is_stopping.store(true, Ordering::Relaxed);
 
         // Include the open files without changes, because their first write may be running.
-        let mut files: BTreeMap<_, _> = self.changed_files().into_iter().map(|inode| (inode.id, inode)).collect();
+        let mut files: BTreeMap<_, _> =
+            self.changed_files().into_iter().map(|inode| (inode.id, inode)).collect();
         for file in self.files.all() {
             files.insert(file.inode.id, Arc::clone(&file.inode));
         }
@@ -134,7 +144,8 @@ impl Volume {
             let mut lock = self.lock_inode(&inode).await;
             let is_open_draft = inode.state.lock().is_open_draft();
             if is_open_draft && inode.has_changes() {
-                // Drop the draft. Otherwise it would become a version that lacks the refused writes.
+                // Drop the draft. Otherwise it would become a version that lacks the refused
+                // writes.
                 self.drop_changes(&inode, &mut lock, StoreError::Final(Errno::IO));
             } else {
                 drop(self.store(&inode, lock).await);

@@ -1,6 +1,8 @@
-//! Handles writes, truncations and holes. Written bytes go into a running upload, into memory or into a temporary file.
+//! Handles writes, truncations and holes. Written bytes go into a running upload, into memory or
+//! into a temporary file.
 //!
-//! Writes are buffered until a later commit. Truncations and holes are committed at once, unless no other machine can change the file.
+//! Writes are buffered until a later commit. Truncations and holes are committed at once, unless no
+//! other machine can change the file.
 
 use super::{OpenFile, Volume};
 use crate::dirty::DirtyBytes;
@@ -31,8 +33,10 @@ impl Volume {
         let is_append = matches!(origin, WriteOrigin::Call(flags) if flags & libc::O_APPEND != 0);
         let start = || if is_append { inode.size() } else { offset };
 
-        // Never refuse a mapping's pages, because their program may have exited and would miss the error. A symbolic link needs no check, because it is stored before its call returns.
-        let can_refuse = origin != WriteOrigin::Mapping && inode.state.lock().attributes().is_regular();
+        // Never refuse a mapping's pages, because their program may have exited and would miss the
+        // error. A symbolic link needs no check, because it is stored before its call returns.
+        let can_refuse =
+            origin != WriteOrigin::Mapping && inode.state.lock().attributes().is_regular();
         if can_refuse {
             file.check()?;
             self.check_write(inode, length).await?;
@@ -48,10 +52,12 @@ impl Volume {
             return Err(Errno::NOSPC);
         }
 
-        // A write that may exceed a quota gets its own commit, so store the earlier changes first. Also store them if the running stream must end here.
+        // A write that may exceed a quota gets its own commit, so store the earlier changes first.
+        // Also store them if the running stream must end here.
         let can_buffer = !can_refuse || inode.state.lock().has_space(length, &self.ledger);
         let is_versioned = inode.is_versioned();
-        let needs_new_commit = !can_buffer || lock.as_ref().is_some_and(|stream| stream.ends_before(start()));
+        let needs_new_commit =
+            !can_buffer || lock.as_ref().is_some_and(|stream| stream.ends_before(start()));
         if needs_new_commit && !is_versioned {
             lock = self.store_early(inode, lock).await?;
         }
@@ -71,7 +77,8 @@ impl Volume {
         }
 
         let location = self.buffer_or_stream(inode, &lock, range.start, bytes).await;
-        let location = location.inspect_err(|error| self.handle_unkept_write(inode, &mut lock, *error))?;
+        let location =
+            location.inspect_err(|error| self.handle_unkept_write(inode, &mut lock, *error))?;
         let Some(location) = location else {
             // The streaming upload has failed. A store collects and handles its error.
             return self.store_early(inode, lock).await.and(Err(Errno::IO));
@@ -79,7 +86,8 @@ impl Volume {
 
         // Check the session again, because it may have ended during the wait.
         if let Err(error) = self.session.check(author.session) {
-            // Drop all pending changes if the refused bytes are already in the upload or the temporary file.
+            // Drop all pending changes if the refused bytes are already in the upload or the
+            // temporary file.
             if !matches!(location, DirtyBytes::Memory(..)) {
                 self.drop_changes(inode, &mut lock, StoreError::Final(error));
             }
@@ -133,8 +141,8 @@ impl Volume {
             // Drop the draft. Otherwise it would become a version that lacks these bytes.
             self.drop_changes(inode, lock, StoreError::Final(error));
         } else {
-            let advice =
-                "if the program has emptied the file before, `dfs-cli undelete --overwrite` restores its old content";
+            let advice = "if the program has emptied the file before, `dfs-cli undelete \
+                          --overwrite` restores its old content";
             tracing::warn!(file = inode.describe(), "a write has failed; {advice}");
         }
     }
@@ -174,7 +182,8 @@ impl Volume {
     ) -> Result<(), Errno> {
         check_size(size)?;
 
-        // Many programs truncate a file that they have just created. Skip the commit, unless another machine has created the same name.
+        // Many programs truncate a file that they have just created. Skip the commit, unless
+        // another machine has created the same name.
         let changes_nothing = size == 0 && attributes.mode.is_none() && inode.size() == 0;
         if changes_nothing && self.check_new_name(inode).await {
             return Ok(());
@@ -184,22 +193,37 @@ impl Volume {
     }
 
     /// Makes a file at least `size` bytes long.
-    pub async fn extend(self: &Arc<Self>, file: &OpenFile, size: u64, author: Author) -> Result<(), Errno> {
+    pub async fn extend(
+        self: &Arc<Self>,
+        file: &OpenFile,
+        size: u64,
+        author: Author,
+    ) -> Result<(), Errno> {
         let lock = self.lock_inode(&file.inode).await;
         file.check().and(check_size(size))?;
         self.reshape(&file.inode, lock, Reshaping::Extend(size), author).await
     }
 
     /// Sets a range to zero and frees its space. The size stays the same.
-    pub async fn punch_hole(self: &Arc<Self>, file: &OpenFile, range: Range<u64>, author: Author) -> Result<(), Errno> {
+    pub async fn punch_hole(
+        self: &Arc<Self>,
+        file: &OpenFile,
+        range: Range<u64>,
+        author: Author,
+    ) -> Result<(), Errno> {
         let lock = self.lock_inode(&file.inode).await;
         file.check()?;
-        if range.is_empty() { Ok(()) } else { self.reshape(&file.inode, lock, Reshaping::Hole(range), author).await }
+        if range.is_empty() {
+            Ok(())
+        } else {
+            self.reshape(&file.inode, lock, Reshaping::Hole(range), author).await
+        }
     }
 
     /// Truncates or extends a file, or punches a hole.
     ///
-    /// If other machines can change the file, the change is committed at once, and is not retried later.
+    /// If other machines can change the file, the change is committed at once, and is not retried
+    /// later.
     async fn reshape(
         self: &Arc<Self>,
         inode: &Arc<Inode>,
@@ -227,8 +251,10 @@ impl Volume {
             return Ok(());
         }
 
-        // Store earlier writes first, unless the change empties the file. Emptying then works even if those writes cannot be stored.
-        let drops_writes = matches!(change, Reshaping::Truncate(0, _)) && lock.is_none() && !inode.is_frozen();
+        // Store earlier writes first, unless the change empties the file. Emptying then works even
+        // if those writes cannot be stored.
+        let drops_writes =
+            matches!(change, Reshaping::Truncate(0, _)) && lock.is_none() && !inode.is_frozen();
         if !drops_writes {
             lock = self.store_early(inode, lock).await?;
         }

@@ -18,7 +18,8 @@ impl Volume {
         let open_files = self.files.all();
         let files = kept_files.iter().chain(open_files.iter().map(|file| &file.inode));
 
-        let mut changed_files: Vec<Arc<Inode>> = files.filter(|inode| inode.has_changes()).cloned().collect();
+        let mut changed_files: Vec<Arc<Inode>> =
+            files.filter(|inode| inode.has_changes()).cloned().collect();
         changed_files.sort_by_key(|inode| inode.id);
         changed_files.dedup_by_key(|inode| inode.id);
         changed_files
@@ -84,7 +85,8 @@ impl Volume {
         let random = self.world.entropy.number();
         let is_kept = {
             let mut state = inode.state.lock();
-            state.is_worth_retrying(can_retry_closed) && state.handle_failed(cause, progress, Instant::now(), random)
+            state.is_worth_retrying(can_retry_closed)
+                && state.handle_failed(cause, progress, Instant::now(), random)
         };
 
         if !is_kept {
@@ -101,7 +103,8 @@ impl Volume {
     pub(super) fn drop_changes(&self, inode: &Inode, lock: &mut WriteLock, cause: StoreError) {
         let error = Errno::from(cause);
 
-        // Do not log a loss for an empty file that another machine created first, such as a lock file, or that a quota refused.
+        // Do not log a loss for an empty file that another machine created first, such as a lock
+        // file, or that a quota refused.
         let is_harmless = matches!(error, Errno::EXIST | Errno::DQUOT) && inode.size() == 0;
         if !is_harmless {
             tracing::error!(file = inode.describe(), cause = %std::io::Error::from(error), "the changes of a file are lost");

@@ -1,8 +1,8 @@
 //! `S3Server`: serves S3 on one thread.
 //!
-//! The actor owns the thread, a listener and a client of the cluster, and receives no messages. The kernel spreads
-//! connections over the listeners (`SO_REUSEPORT`), so a request never changes its thread. A restart replaces all three,
-//! and closes the connections of this thread only.
+//! The actor owns the thread, a listener and a client of the cluster, and receives no messages. The
+//! kernel spreads connections over the listeners (`SO_REUSEPORT`), so a request never changes its
+//! thread. A restart replaces all three, and closes the connections of this thread only.
 
 use super::{GatewayError, load_identity};
 use crate::settings::GatewaySettings;

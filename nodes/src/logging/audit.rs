@@ -18,7 +18,8 @@ use tracing_subscriber::layer::Context;
 
 /// A `tracing` layer that appends the events with the target [`AUDIT_TARGET`] to a file.
 ///
-/// The file is reopened for each line, so renaming it rotates the log. If the disk is full, lines are lost but the node keeps running.
+/// The file is reopened for each line, so renaming it rotates the log. If the disk is full, lines
+/// are lost but the node keeps running.
 pub struct AuditLog {
     path: PathBuf,
     /// True if the last write failed. The lock also serializes the writes.
@@ -55,7 +56,8 @@ impl<S: Subscriber> Layer<S> for AuditLog {
         let mut is_failing = self.is_failing.lock();
         let outcome = append_to(&self.path).and_then(|mut file| file.write_all(text.as_bytes()));
 
-        // Report only the first of consecutive failures. Write to standard error directly, because a layer must not emit events itself.
+        // Report only the first of consecutive failures. Write to standard error directly, because
+        // a layer must not emit events itself.
         if let Err(cause) = &outcome
             && !*is_failing
         {

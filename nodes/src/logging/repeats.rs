@@ -1,10 +1,12 @@
 //! Suppresses repeated log lines, so that a lasting problem does not flood a node's log.
 //!
-//! A lasting condition, such as a node that is down, makes a node log the same line again and again. Only the first of
-//! these lines is logged. While the condition lasts, one line every ten minutes says how often it was repeated, and
-//! another one follows when the condition has ended. Lines of dependencies are treated in the same way.
+//! A lasting condition, such as a node that is down, makes a node log the same line again and
+//! again. Only the first of these lines is logged. While the condition lasts, one line every ten
+//! minutes says how often it was repeated, and another one follows when the condition has ended.
+//! Lines of dependencies are treated in the same way.
 //!
-//! Lines that report a state change must be logged every time, even if an earlier one had the same text. To exempt an event, give it a name: `tracing::warn!(name: "health_change", …)`.
+//! Lines that report a state change must be logged every time, even if an earlier one had the same
+//! text. To exempt an event, give it a name: `tracing::warn!(name: "health_change", …)`.
 
 use dfs_client::report::moment::span;
 use dfs_core::unit::count;
@@ -30,7 +32,8 @@ const FORGET_AFTER: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of distinct lines that one call site logs per [`REPORT_INTERVAL`].
 ///
-/// Further lines are only counted. This bounds both the log and the memory if a line's text differs every time.
+/// Further lines are only counted. This bounds both the log and the memory if a line's text differs
+/// every time.
 const LINES_MAX: usize = 50;
 /// Lines that differ only after this many bytes are considered equal.
 const LINE_BYTES_MAX: usize = 1000;
@@ -66,7 +69,8 @@ impl Repeats {
     /// Returns true if the line is new and must be logged. Otherwise counts it as a repetition.
     fn admit(&self, metadata: &'static Metadata<'static>, text: String, now: Instant) -> bool {
         let mut sites = self.0.lock();
-        let new_site = || CallSite { metadata, period_start: now, distinct_lines: 0, lines: BTreeMap::new() };
+        let new_site =
+            || CallSite { metadata, period_start: now, distinct_lines: 0, lines: BTreeMap::new() };
         let site = sites.entry(metadata.name()).or_insert_with(new_site);
 
         // Once the call site has reached its limit, all its new lines share one entry.
@@ -98,7 +102,10 @@ impl Repeats {
                     let suffix = if has_ended { ", then no more" } else { "" };
                     let times = count(line.repeats, "time", "times");
                     let period = span(period_end - line.logged_at);
-                    let report = format!("repeated {times} in {period}{suffix}: {}: {text}", site.metadata.target());
+                    let report = format!(
+                        "repeated {times} in {period}{suffix}: {}: {text}",
+                        site.metadata.target()
+                    );
                     reports.push((*site.metadata.level(), report));
 
                     line.logged_at = now;
@@ -142,7 +149,8 @@ impl<S: Subscriber> Layer<S> for Repeats {
         let has_name = !metadata.name().starts_with("event ");
         let is_debug = *metadata.level() > Level::INFO;
 
-        // Never suppress named events, debug output or a gateway's access log. Their readers need every line.
+        // Never suppress named events, debug output or a gateway's access log. Their readers need
+        // every line.
         if has_name || is_debug || metadata.target() == crate::ACCESS_TARGET {
             return true;
         }

@@ -20,7 +20,11 @@ struct QuotaMetric {
 }
 
 const METRICS: [QuotaMetric; 6] = [
-    QuotaMetric { name: "dfs_quota_limit_bytes", help: "The limit for stored bytes.", value: |info| info.quota.bytes },
+    QuotaMetric {
+        name: "dfs_quota_limit_bytes",
+        help: "The limit for stored bytes.",
+        value: |info| info.quota.bytes,
+    },
     QuotaMetric {
         name: "dfs_quota_used_bytes",
         help: "Stored bytes below the quota, without replication.",
@@ -67,11 +71,17 @@ pub async fn add(metrics: &mut MetricSet, namespace: &NamespaceServer) {
     let Ok(Ok(())) = timeout(OVERVIEW_WITHIN, scan).await else { return };
 
     metrics.gauge("dfs_quotas", "Directories with a quota.", quota_count);
-    metrics.gauge("dfs_quotas_nearly_full", "Quotas of which at least 90 % are used or reserved.", nearly_full_count);
+    metrics.gauge(
+        "dfs_quotas_nearly_full",
+        "Quotas of which at least 90 % are used or reserved.",
+        nearly_full_count,
+    );
 
     for QuotaMetric { name, help, value } in METRICS {
-        // Label quotas by inode id. Anyone can read metrics without a certificate, so they must not reveal names. `dfs-cli quota` lists the ids.
-        let values = fullest_quotas.values().filter_map(|info| Some((info.inode.to_string(), value(info)?)));
+        // Label quotas by inode id. Anyone can read metrics without a certificate, so they must not
+        // reveal names. `dfs-cli quota` lists the ids.
+        let values =
+            fullest_quotas.values().filter_map(|info| Some((info.inode.to_string(), value(info)?)));
         metrics.labelled(Gauge, name, help, "inode", values);
     }
 }

@@ -1,6 +1,7 @@
 //! A snapshot of all metric values, which serves as a `prometheus-client` collector.
 //!
-//! A collector is synchronous, but some values must be awaited from actors or from the disk. So the node gathers all values here first, and encodes them afterwards.
+//! A collector is synchronous, but some values must be awaited from actors or from the disk. So the
+//! node gathers all values here first, and encodes them afterwards.
 
 use dfs_engine::histogram::{BUCKETS_US, Distribution};
 use prometheus_client::collector::Collector;
@@ -42,7 +43,12 @@ pub enum MetricValue {
 
 impl MetricSet {
     /// Adds an empty metric, and returns it so that the caller can add values.
-    pub fn family(&mut self, kind: MetricType, name: &'static str, help: &'static str) -> &mut MetricFamily {
+    pub fn family(
+        &mut self,
+        kind: MetricType,
+        name: &'static str,
+        help: &'static str,
+    ) -> &mut MetricFamily {
         let index = self.0.len();
         self.0.push(MetricFamily { kind, name, help, samples: Vec::new() });
         &mut self.0[index]
@@ -54,7 +60,12 @@ impl MetricSet {
     }
 
     /// Adds a metric that only grows, with a single value.
-    pub fn counter(&mut self, name: &'static str, help: &'static str, value: impl Into<MetricValue>) {
+    pub fn counter(
+        &mut self,
+        name: &'static str,
+        help: &'static str,
+        value: impl Into<MetricValue>,
+    ) {
         self.optional(MetricType::Counter, name, help, Some(value));
     }
 
@@ -110,7 +121,8 @@ impl Collector for MetricSet {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         for MetricFamily { kind, name, help, samples } in &self.0 {
             // Strip `_total`, because the encoder appends it to counters itself.
-            let mut family = encoder.encode_descriptor(name.trim_end_matches("_total"), help, None, *kind)?;
+            let mut family =
+                encoder.encode_descriptor(name.trim_end_matches("_total"), help, None, *kind)?;
             for Sample { labels, value } in samples {
                 value.encode(*kind, family.encode_family(labels)?)?;
             }
@@ -126,17 +138,27 @@ impl MetricValue {
             (MetricValue::Number(number), MetricType::Counter) => {
                 encoder.encode_counter::<NoLabelSet, _, u64>(number, None)
             }
-            // Clamp to `i64::MAX`. The encoder rejects larger gauges, and users choose some values, such as quota limits.
-            (MetricValue::Number(number), _) => encoder.encode_gauge(&i64::try_from(*number).unwrap_or(i64::MAX)),
+            // Clamp to `i64::MAX`. The encoder rejects larger gauges, and users choose some values,
+            // such as quota limits.
+            (MetricValue::Number(number), _) => {
+                encoder.encode_gauge(&i64::try_from(*number).unwrap_or(i64::MAX))
+            }
             (MetricValue::Time(time), MetricType::Counter) => {
                 encoder.encode_counter::<NoLabelSet, _, u64>(&time.as_secs_f64(), None)
             }
             (MetricValue::Time(time), _) => encoder.encode_gauge(&time.as_secs_f64()),
             (MetricValue::Times(times), _) => {
-                let bounds =
-                    BUCKETS_US.iter().map(|micros| Duration::from_micros(*micros).as_secs_f64()).chain([f64::INFINITY]);
+                let bounds = BUCKETS_US
+                    .iter()
+                    .map(|micros| Duration::from_micros(*micros).as_secs_f64())
+                    .chain([f64::INFINITY]);
                 let buckets: Vec<(f64, u64)> = bounds.zip(times.counts).collect();
-                encoder.encode_histogram::<NoLabelSet>(times.sum.as_secs_f64(), times.count(), &buckets, None)
+                encoder.encode_histogram::<NoLabelSet>(
+                    times.sum.as_secs_f64(),
+                    times.count(),
+                    &buckets,
+                    None,
+                )
             }
         }
     }
@@ -193,7 +215,12 @@ mod tests {
         for took_us in [90, 240, 20_000_000] {
             histogram.record(Duration::from_micros(took_us));
         }
-        metrics.optional(MetricType::Histogram, "dfs_took_seconds", "Took.", Some(histogram.distribution()));
+        metrics.optional(
+            MetricType::Histogram,
+            "dfs_took_seconds",
+            "Took.",
+            Some(histogram.distribution()),
+        );
 
         let text = metrics.into_text();
         for line in [

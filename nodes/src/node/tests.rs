@@ -1,12 +1,15 @@
 //! Tests whole nodes in one process, on real sockets and disks.
 
 use super::*;
-use crate::settings::{CACHE_DEFAULT, LogFilter, LogFormat, MetricsListen, SNAPSHOT_ENTRIES_DEFAULT};
+use crate::settings::{
+    CACHE_DEFAULT, LogFilter, LogFormat, MetricsListen, SNAPSHOT_ENTRIES_DEFAULT,
+};
 use bytes::Bytes;
 use client::{TestClient, TestUpload, key, new_file};
 use dfs_core::checksum::ChunkSums;
 use dfs_core::id::{
-    BlobId, BootId, ChunkIndex, GroupIndex, Incarnation, InodeId, OperationId, RequestId, Role, UploadNonce,
+    BlobId, BootId, ChunkIndex, GroupIndex, Incarnation, InodeId, OperationId, RequestId, Role,
+    UploadNonce,
 };
 use dfs_core::limit::STORE_READS_PER_CLIENT_MAX;
 use dfs_core::name::FileName;
@@ -15,13 +18,14 @@ use dfs_core::time::{ClusterTime, FileTime};
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::Request;
 use dfs_core::wire::chunk::{
-    ChunkWritten, HeldChunks, ReadAnswer, ReadChunk, ReadTrailer, WriteAnswer, WriteChunk, WriteReply, WriteTrailer,
+    ChunkWritten, HeldChunks, ReadAnswer, ReadChunk, ReadTrailer, WriteAnswer, WriteChunk,
+    WriteReply, WriteTrailer,
 };
 use dfs_core::wire::membership::Register;
 use dfs_core::wire::metadata::{
-    ChunkReport, Commit, CommitTarget, CreateBlob, Expect, FileAttributes, FileInfo, FilePath, FileTarget,
-    FinishedUpload, GroupPage, GroupReport, ListNodes, LocateGroups, NodePage, RequestKey, StatFile, UploadTarget,
-    UploadedBytes, WhoLeads,
+    ChunkReport, Commit, CommitTarget, CreateBlob, Expect, FileAttributes, FileInfo, FilePath,
+    FileTarget, FinishedUpload, GroupPage, GroupReport, ListNodes, LocateGroups, NodePage,
+    RequestKey, StatFile, UploadTarget, UploadedBytes, WhoLeads,
 };
 use dfs_engine::disk::Disk;
 use dfs_engine::disk::directory::DirectoryDisk;
@@ -74,14 +78,24 @@ impl TestCluster {
     fn new() -> TestCluster {
         let world = World::production("test");
         let authority = Authority::create(&world).unwrap();
-        TestCluster { directory: TempDir::new().unwrap(), world, authority, metadata: "127.0.0.1:0".parse().unwrap() }
+        TestCluster {
+            directory: TempDir::new().unwrap(),
+            world,
+            authority,
+            metadata: "127.0.0.1:0".parse().unwrap(),
+        }
     }
 
     fn identity(&self, role: Role, name: &str) -> Identity {
         let day = Duration::from_secs(86_400);
-        let credentials = self.authority.issue(role, name, day, self.world.wall_clock.now()).unwrap();
-        Identity::from_pem(self.authority.certificate_pem(), &credentials.certificate_pem, &credentials.key_pem)
-            .unwrap()
+        let credentials =
+            self.authority.issue(role, name, day, self.world.wall_clock.now()).unwrap();
+        Identity::from_pem(
+            self.authority.certificate_pem(),
+            &credentials.certificate_pem,
+            &credentials.key_pem,
+        )
+        .unwrap()
     }
 
     fn settings(&self, role: RoleSettings, node: u64) -> NodeSettings {
@@ -133,8 +147,14 @@ impl TestCluster {
     }
 
     /// Starts the metadata node on the disk that `wrap` returns, and initialises the cluster.
-    async fn metadata_node_on(&mut self, wrap: impl FnOnce(DirectoryDisk) -> Arc<dyn Disk>) -> Node {
-        let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
+    async fn metadata_node_on(
+        &mut self,
+        wrap: impl FnOnce(DirectoryDisk) -> Arc<dyn Disk>,
+    ) -> Node {
+        let role = RoleSettings::Metadata {
+            metadata: Vec::new(),
+            snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT,
+        };
         let settings = self.settings(role, 1);
         let disk = wrap(DirectoryDisk::open(&settings.data).unwrap());
         let node = self.start_on(settings, disk).await;
@@ -152,7 +172,8 @@ impl TestCluster {
 
     async fn storage_node_at(&self, node: u64, listen: SocketAddr) -> Node {
         let metadata = format!("localhost:{}", self.metadata.port()).parse().unwrap();
-        let role = RoleSettings::Storage { metadata: vec![metadata], reserve: Some(Default::default()) };
+        let role =
+            RoleSettings::Storage { metadata: vec![metadata], reserve: Some(Default::default()) };
         self.start(NodeSettings { listen, ..self.settings(role, node) }).await
     }
 
@@ -172,7 +193,10 @@ impl TestCluster {
 
     fn client(&self) -> TestClient {
         let identity = self.identity(Role::Admin, "tester");
-        let settings = EndpointSettings { listen: "127.0.0.1:0".parse().unwrap(), ..EndpointSettings::default() };
+        let settings = EndpointSettings {
+            listen: "127.0.0.1:0".parse().unwrap(),
+            ..EndpointSettings::default()
+        };
         let endpoint = Endpoint::bind(&self.world, identity, settings).unwrap();
         TestClient { peers: endpoint.peers(), metadata: self.metadata }
     }
@@ -180,7 +204,8 @@ impl TestCluster {
 
 #[tokio::test]
 async fn a_chunk_is_written_to_three_nodes_and_read_from_each() {
-    let ServingCluster { cluster: _cluster, metadata, storage, client } = TestCluster::serving().await;
+    let ServingCluster { cluster: _cluster, metadata, storage, client } =
+        TestCluster::serving().await;
 
     let content: Vec<u8> = (0..200_000_u32).map(|offset| (offset % 251) as u8).collect();
     let TestUpload { commit, request, to } = client.create("a/b", content.len()).await;
@@ -205,11 +230,19 @@ async fn a_chunk_is_written_to_three_nodes_and_read_from_each() {
     let chunk = request.chunk();
     let epoch = request.placement.epoch;
     for (holder, token) in locations.addresses.iter().zip(locations.tokens) {
-        let from = Destination { address: holder.address, role: Role::Storage, node: Some(holder.node) };
+        let from =
+            Destination { address: holder.address, role: Role::Storage, node: Some(holder.node) };
         let read = ReadChunk { chunk, epoch, offset: 70_000, length: 70_000, token };
-        let mut exchange = client.peers.open(&from, ConnectionClass::Bulk, &read, deadline()).await.unwrap();
-        let ReadAnswer::Found(answer) = exchange.receive_message().await.unwrap() else { panic!("there is no queue") };
-        assert_eq!((answer.offset, answer.length), (65_536, 131_072), "whole blocks around what was asked for");
+        let mut exchange =
+            client.peers.open(&from, ConnectionClass::Bulk, &read, deadline()).await.unwrap();
+        let ReadAnswer::Found(answer) = exchange.receive_message().await.unwrap() else {
+            panic!("there is no queue")
+        };
+        assert_eq!(
+            (answer.offset, answer.length),
+            (65_536, 131_072),
+            "whole blocks around what was asked for"
+        );
 
         exchange.expect_payload(u64::from(answer.length));
         let mut payload = Vec::new();
@@ -238,12 +271,16 @@ async fn a_clone_of_a_storage_node_is_refused() {
     let client = cluster.client();
     client.wait_for_storage(1).await;
 
-    let role = RoleSettings::Storage { metadata: vec![cluster.metadata.into()], reserve: Some(Default::default()) };
+    let role = RoleSettings::Storage {
+        metadata: vec![cluster.metadata.into()],
+        reserve: Some(Default::default()),
+    };
     let settings = cluster.settings(role, 1);
     let clone = NodeSettings { data: cluster.directory.path().join("another"), ..settings };
     let refusal = async |cluster: &mut TestCluster, may_be_empty| {
         let node = cluster.start(NodeSettings { may_be_empty, ..clone.clone() }).await;
-        let reason = tokio::time::timeout(3 * PATIENCE, node.ended()).await.expect("it ends").to_string();
+        let reason =
+            tokio::time::timeout(3 * PATIENCE, node.ended()).await.expect("it ends").to_string();
         node.stop().await;
         reason
     };
@@ -271,8 +308,12 @@ async fn a_process_that_another_has_replaced_ends() {
 
     // Register the same store with another boot id, as a second process would.
     let node_info = client.call(&ListNodes { after: None }).await.unwrap().storage.remove(0);
-    let second =
-        Endpoint::bind(&cluster.world, cluster.identity(Role::Storage, "1"), EndpointSettings::default()).unwrap();
+    let second = Endpoint::bind(
+        &cluster.world,
+        cluster.identity(Role::Storage, "1"),
+        EndpointSettings::default(),
+    )
+    .unwrap();
     let to = Destination { address: cluster.metadata, role: Role::Metadata, node: None };
     let store = node_info.store;
     let address = node_info.address.address;
@@ -291,7 +332,11 @@ async fn a_process_that_another_has_replaced_ends() {
     let reason = tokio::time::timeout(PATIENCE, first.ended()).await.expect("it ends").to_string();
     assert!(reason.contains("refuses this node"), "{reason}");
     let page = client.call(&ListNodes { after: None }).await.unwrap();
-    assert_eq!(page.storage[0].incarnation, Incarnation(2), "the first process does not register again");
+    assert_eq!(
+        page.storage[0].incarnation,
+        Incarnation(2),
+        "the first process does not register again"
+    );
 
     first.stop().await;
     metadata.stop().await;
@@ -306,15 +351,19 @@ async fn a_read_beyond_the_share_of_its_client_gets_keep_alives_while_it_waits()
     let info = client.commit(commit, &request, &reply).await;
 
     let locations = client.holders(&info).await;
-    let primary_index = locations.addresses.iter().position(|holder| Some(holder.node) == to.node).unwrap();
+    let primary_index =
+        locations.addresses.iter().position(|holder| Some(holder.node) == to.node).unwrap();
     let chunk = request.chunk();
     let epoch = request.placement.epoch;
     let token = locations.tokens[primary_index];
     let read = ReadChunk { chunk, epoch, offset: 0, length: u32::MAX, token };
     let end = Instant::now() + PATIENCE;
-    let open = async |client: &TestClient| client.peers.open(&to, ConnectionClass::Control, &read, end).await.unwrap();
+    let open = async |client: &TestClient| {
+        client.peers.open(&to, ConnectionClass::Control, &read, end).await.unwrap()
+    };
 
-    // Use up the client's permits: a read holds its permit until its payload is received. Each connection's flow-control window fits only three reads.
+    // Use up the client's permits: a read holds its permit until its payload is received. Each
+    // connection's flow-control window fits only three reads.
     let mut stalled_reads = Vec::new();
     while stalled_reads.len() < STORE_READS_PER_CLIENT_MAX {
         let same_user = cluster.client();
@@ -372,7 +421,8 @@ async fn a_missed_copy_is_made_and_reported_when_its_node_returns() {
 
 #[tokio::test]
 async fn a_write_with_too_few_replicas_is_refused_before_its_payload() {
-    let ServingCluster { cluster: _cluster, metadata, mut storage, client } = TestCluster::serving().await;
+    let ServingCluster { cluster: _cluster, metadata, mut storage, client } =
+        TestCluster::serving().await;
     let TestUpload { request, to, .. } = client.create("refused", 100_000).await;
 
     for replica in &request.placement.primary_and_replicas(request.index).unwrap().1 {
@@ -380,14 +430,16 @@ async fn a_write_with_too_few_replicas_is_refused_before_its_payload() {
         storage.remove(position).stop().await;
     }
 
-    let mut exchange = client.peers.open(&to, ConnectionClass::Bulk, &request, deadline()).await.unwrap();
+    let mut exchange =
+        client.peers.open(&to, ConnectionClass::Bulk, &request, deadline()).await.unwrap();
     let answer = loop {
         match exchange.receive_message::<WriteAnswer>().await {
             Ok(WriteAnswer::Waiting) => {}
             answer => break answer,
         }
     };
-    let Err(CallError::Refused(Refusal::TooFewCopies { needed: 2, durable: 0, failed })) = answer else {
+    let Err(CallError::Refused(Refusal::TooFewCopies { needed: 2, durable: 0, failed })) = answer
+    else {
         panic!("{answer:?}");
     };
     assert_eq!(failed.len(), 2);
@@ -406,11 +458,14 @@ async fn a_write_with_too_few_replicas_is_refused_before_its_payload() {
 fn metric_names(text: &str) -> std::collections::BTreeSet<String> {
     let words = text.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
     let is_log_target = |word: &str| matches!(word, "dfs_actors" | "dfs_gateway");
-    let is_metric = |word: &str| (word.starts_with("dfs_") && !is_log_target(word)) || word.starts_with("process_");
+    let is_metric = |word: &str| {
+        (word.starts_with("dfs_") && !is_log_target(word)) || word.starts_with("process_")
+    };
 
     let mut names = std::collections::BTreeSet::new();
     for word in words.filter(|word| is_metric(word)) {
-        let histogram_name = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| word.strip_suffix(suffix));
+        let histogram_name =
+            ["_bucket", "_sum", "_count"].iter().find_map(|suffix| word.strip_suffix(suffix));
         names.insert(histogram_name.unwrap_or(word).to_owned());
     }
     names
@@ -421,13 +476,19 @@ async fn every_metric_in_the_alarms_the_grafana_dashboard_and_the_manual_exists(
     const GRAFANA: &str = include_str!("../../../docs/grafana.json");
     serde_json::from_str::<serde_json::Value>(GRAFANA).expect("the dashboard is JSON");
 
-    let ServingCluster { cluster: _cluster, metadata, storage, client } = TestCluster::serving().await;
+    let ServingCluster { cluster: _cluster, metadata, storage, client } =
+        TestCluster::serving().await;
     let metrics = metadata.metrics().await + &storage[0].metrics().await;
-    let types: String =
-        metrics.lines().filter(|line| line.starts_with("# TYPE ")).map(|line| format!("{line}\n")).collect();
+    let types: String = metrics
+        .lines()
+        .filter(|line| line.starts_with("# TYPE "))
+        .map(|line| format!("{line}\n"))
+        .collect();
     let mut exported_names = metric_names(&types);
-    // Add the metrics that only a node on a real machine exports. A test with real processes checks them.
-    exported_names.extend(["process_cpu_seconds_total", "process_resident_memory_bytes"].map(str::to_owned));
+    // Add the metrics that only a node on a real machine exports. A test with real processes checks
+    // them.
+    exported_names
+        .extend(["process_cpu_seconds_total", "process_resident_memory_bytes"].map(str::to_owned));
 
     for (file, text) in [
         ("docs/alarms.yml", include_str!("../../../docs/alarms.yml")),
@@ -441,19 +502,24 @@ async fn every_metric_in_the_alarms_the_grafana_dashboard_and_the_manual_exists(
     }
 
     // Nodes without a machine, as in the simulator, export no process metrics.
-    assert!(!metrics.contains("process_cpu_seconds_total ") && exported_names.contains("dfs_requests_total"));
+    assert!(
+        !metrics.contains("process_cpu_seconds_total ")
+            && exported_names.contains("dfs_requests_total")
+    );
     drop(client);
 }
 
 #[tokio::test]
 async fn metrics_count_the_work_of_the_node() {
-    let ServingCluster { cluster: _cluster, metadata, storage, client } = TestCluster::serving().await;
+    let ServingCluster { cluster: _cluster, metadata, storage, client } =
+        TestCluster::serving().await;
     let value = |page: &str, sample: &str| -> f64 {
         let line = page.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' '));
         line.unwrap_or_else(|| panic!("no {sample} in:\n{page}")).parse().unwrap()
     };
 
-    let refusals_sample = "dfs_requests_total{service=\"namespace\",method=\"stat_file\",outcome=\"refused\"}";
+    let refusals_sample =
+        "dfs_requests_total{service=\"namespace\",method=\"stat_file\",outcome=\"refused\"}";
     let outcome = client.call(&StatFile { target: FileTarget::Inode(InodeId(77)) }).await;
     assert_eq!(outcome.unwrap_err(), CallError::Refused(Refusal::NotFound));
 
@@ -471,7 +537,8 @@ async fn metrics_count_the_work_of_the_node() {
         assert!(value(&page, &format!("dfs_queue_length{{queue=\"{queue}\"}}")) <= 2.0);
     }
     for direction in ["received", "sent"] {
-        let bytes = format!("dfs_service_bytes_total{{service=\"membership\",direction=\"{direction}\"}}");
+        let bytes =
+            format!("dfs_service_bytes_total{{service=\"membership\",direction=\"{direction}\"}}");
         assert!(value(&page, &bytes) > 50.0, "registrations and heartbeats: {page}");
     }
     assert!(value(&page, "dfs_connections{role=\"storage\"}") >= 3.0);

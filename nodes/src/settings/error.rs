@@ -82,7 +82,10 @@ pub enum SettingsError {
     #[error("a node is a metadata node, a storage node or a gateway, not a client")]
     NotANode,
     /// The setting `listen` is a wildcard address such as `0.0.0.0`, and `advertise` is not set.
-    #[error("listen = {listen} is a wildcard address; set \"advertise\" to the address that others use for this node")]
+    #[error(
+        "listen = {listen} is a wildcard address; set \"advertise\" to the address that others \
+         use for this node"
+    )]
     AdvertiseNeeded {
         /// The value of the setting `listen`.
         listen: SocketAddr,
@@ -94,15 +97,18 @@ pub enum SettingsError {
         advertise: SocketAddr,
     },
     /// The setting `metadata` contains the address of this storage node instead of a metadata node.
-    #[error("metadata = {seed} is this node's own listen address; set it to the addresses of metadata nodes")]
+    #[error(
+        "metadata = {seed} is this node's own listen address; set it to the addresses of metadata \
+         nodes"
+    )]
     SeedIsSelf {
         /// The address of this storage node.
         seed: SocketAddr,
     },
     /// A gateway would serve plain HTTP to other machines, but `allow_http` is not set.
     #[error(
-        "listen = {listen} is not a loopback address; set \"tls_certificate\" and \"tls_key\", \
-         or allow_http = true to serve without encryption"
+        "listen = {listen} is not a loopback address; set \"tls_certificate\" and \"tls_key\", or \
+         allow_http = true to serve without encryption"
     )]
     HttpNotAllowed {
         /// The value of the setting `listen`.

@@ -73,13 +73,16 @@ impl GatewaySettings {
             key: layers.required_path("key")?,
             metadata: layers.required("metadata", Value::addresses)?,
             tls: read_tls_files(&layers)?,
-            threads: layers.optional("threads", |value| value.parse().filter(|threads| THREADS.contains(threads)))?,
+            threads: layers.optional("threads", |value| {
+                value.parse().filter(|threads| THREADS.contains(threads))
+            })?,
             options: read_options(&layers)?,
             max_udp_payload: layers.max_udp_payload()?,
             large_packets: layers.large_packets()?,
             metrics_listen: match layers.metrics_listen()? {
                 MetricsListen::At(address) => Some(address),
-                // There is no default endpoint: it would use the port of `listen`, where the gateway serves S3.
+                // There is no default endpoint: it would use the port of `listen`, where the
+                // gateway serves S3.
                 MetricsListen::Loopback | MetricsListen::Off => None,
             },
             log_level: layers.log_level()?,
@@ -120,15 +123,20 @@ fn read_options(layers: &Layers) -> Result<GatewayOptions, SettingsError> {
         if name.split('.').all(is_label) { Some(name) } else { None }
     };
 
-    let region = layers.optional("region", |value| value.parse().filter(|region: &String| is_label(region)))?;
-    let memory = layers.optional("memory_bytes", |value| value.parse().filter(|bytes| MEMORY.contains(bytes)))?;
-    let connections =
-        layers.optional("max_connections", |value| value.parse().filter(|max| CONNECTIONS.contains(max)))?;
+    let region = layers
+        .optional("region", |value| value.parse().filter(|region: &String| is_label(region)))?;
+    let memory = layers
+        .optional("memory_bytes", |value| value.parse().filter(|bytes| MEMORY.contains(bytes)))?;
+    let connections = layers.optional("max_connections", |value| {
+        value.parse().filter(|max| CONNECTIONS.contains(max))
+    })?;
 
     let defaults = GatewayOptions::default();
     Ok(GatewayOptions {
         region: region.unwrap_or(defaults.region),
-        domains: layers.optional("domains", |value| value.items(parse_domain))?.unwrap_or(defaults.domains),
+        domains: layers
+            .optional("domains", |value| value.items(parse_domain))?
+            .unwrap_or(defaults.domains),
         memory_bytes: memory.map_or(defaults.memory_bytes, |bytes| bytes.0),
         connections_max: connections.unwrap_or(defaults.connections_max),
     })
@@ -136,7 +144,8 @@ fn read_options(layers: &Layers) -> Result<GatewayOptions, SettingsError> {
 
 /// Returns true if `text` is a lower-case DNS label (RFC 1035, section 2.3.1).
 fn is_label(text: &str) -> bool {
-    (1..=63).contains(&text.len()) && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    (1..=63).contains(&text.len())
+        && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
 
 #[cfg(test)]
@@ -163,20 +172,34 @@ mod tests {
     fn http_is_served_to_other_machines_only_if_that_is_allowed() {
         let plain = EXAMPLE.replace("\ntls_", "\n# tls_");
         assert!(matches!(load(&plain), Err(SettingsError::HttpNotAllowed { .. })));
-        assert!(matches!(load(&format!("{plain}allow_http = false")), Err(SettingsError::HttpNotAllowed { .. })));
+        assert!(matches!(
+            load(&format!("{plain}allow_http = false")),
+            Err(SettingsError::HttpNotAllowed { .. })
+        ));
 
         assert!(load(&format!("{plain}allow_http = true")).is_ok());
         assert!(load(&plain.replace("0.0.0.0", "127.0.0.1")).is_ok());
 
-        assert_eq!(load(&EXAMPLE.replace("\ntls_key", "\n# ")), Err(SettingsError::Missing { key: "tls_key" }));
+        assert_eq!(
+            load(&EXAMPLE.replace("\ntls_key", "\n# ")),
+            Err(SettingsError::Missing { key: "tls_key" })
+        );
     }
 
     #[test]
     fn values_out_of_bounds_are_refused() {
-        for line in ["threads = 0", "memory_bytes = \"1MiB\"", "max_connections = 1", "region = \"A B\""] {
-            assert!(matches!(load(&format!("{EXAMPLE}{line}")), Err(SettingsError::Invalid { .. })), "{line}");
+        for line in
+            ["threads = 0", "memory_bytes = \"1MiB\"", "max_connections = 1", "region = \"A B\""]
+        {
+            assert!(
+                matches!(load(&format!("{EXAMPLE}{line}")), Err(SettingsError::Invalid { .. })),
+                "{line}"
+            );
         }
 
-        assert!(matches!(load(&format!("{EXAMPLE}data = \"d\"")), Err(SettingsError::OtherRole { .. })));
+        assert!(matches!(
+            load(&format!("{EXAMPLE}data = \"d\"")),
+            Err(SettingsError::OtherRole { .. })
+        ));
     }
 }

@@ -37,7 +37,8 @@ pub struct Sources<'a> {
 
 /// The value of each setting that was given, together with its origin.
 ///
-/// If several sources contain a setting, flags override environment variables, which override the file.
+/// If several sources contain a setting, flags override environment variables, which override the
+/// file.
 pub struct Layers(BTreeMap<&'static str, (Value, Origin)>);
 
 impl Layers {
@@ -45,14 +46,22 @@ impl Layers {
     pub fn read(role: Role, sources: &Sources<'_>) -> Result<Layers, SettingsError> {
         let mut layers = Layers(BTreeMap::new());
 
-        // Apply the sources in order of rising precedence, so that later ones overwrite earlier ones.
+        // Apply the sources in order of rising precedence, so that later ones overwrite earlier
+        // ones.
         if let Some(file) = &sources.file {
             for (key, value) in parse(file)? {
-                layers.set(role, &key, Value::from_toml(value), Origin::File(file.path.to_owned()))?;
+                layers.set(
+                    role,
+                    &key,
+                    Value::from_toml(value),
+                    Origin::File(file.path.to_owned()),
+                )?;
             }
         }
 
-        for (name, text) in sources.environment.iter().filter(|(name, _)| !OTHER_VARIABLES.contains(&name.as_str())) {
+        for (name, text) in
+            sources.environment.iter().filter(|(name, _)| !OTHER_VARIABLES.contains(&name.as_str()))
+        {
             let Some(key) = name.strip_prefix(VARIABLE_PREFIX) else { continue };
             let origin = Origin::Variable(name.clone());
             layers.set(role, &key.to_ascii_lowercase(), Value::Text(text.clone()), origin)?;
@@ -67,7 +76,13 @@ impl Layers {
     }
 
     /// Records a value, replacing any earlier one. Fails unless `role` has a setting `key`.
-    fn set(&mut self, role: Role, key: &str, value: Value, origin: Origin) -> Result<(), SettingsError> {
+    fn set(
+        &mut self,
+        role: Role,
+        key: &str,
+        value: Value,
+        origin: Origin,
+    ) -> Result<(), SettingsError> {
         let Some(setting) = Setting::find(key) else {
             return Err(SettingsError::Unknown { key: key.to_owned(), origin, near: nearest(key) });
         };
@@ -91,12 +106,18 @@ impl Layers {
 
         match parse(value) {
             Some(setting) => Ok(Some(setting)),
-            None => Err(SettingsError::Invalid { key, value: value.to_line(), origin: origin.clone() }),
+            None => {
+                Err(SettingsError::Invalid { key, value: value.to_line(), origin: origin.clone() })
+            }
         }
     }
 
     /// Returns the value of a setting, or an error if the setting is not given.
-    pub fn required<T>(&self, key: &'static str, parse: impl FnOnce(&Value) -> Option<T>) -> Result<T, SettingsError> {
+    pub fn required<T>(
+        &self,
+        key: &'static str,
+        parse: impl FnOnce(&Value) -> Option<T>,
+    ) -> Result<T, SettingsError> {
         self.optional(key, parse)?.ok_or(SettingsError::Missing { key })
     }
 
@@ -104,7 +125,9 @@ impl Layers {
     ///
     /// A relative path in a settings file is resolved against the file's directory.
     pub fn required_path(&self, key: &'static str) -> Result<PathBuf, SettingsError> {
-        let path = self.required(key, |value| value.text().filter(|text| !text.is_empty()).map(PathBuf::from))?;
+        let path = self.required(key, |value| {
+            value.text().filter(|text| !text.is_empty()).map(PathBuf::from)
+        })?;
 
         if let Some((_, Origin::File(file))) = self.0.get(key)
             && let Some(directory) = file.parent()
@@ -123,17 +146,22 @@ impl Layers {
 /// Parses a settings file. A syntax error becomes a one-line message with the line number.
 fn parse(file: &SettingsFile<'_>) -> Result<toml::Table, SettingsError> {
     toml::from_str(file.text).map_err(|error| {
-        let text_before_error = error.span().and_then(|span| file.text.get(..span.start)).unwrap_or_default();
+        let text_before_error =
+            error.span().and_then(|span| file.text.get(..span.start)).unwrap_or_default();
         let line = text_before_error.matches('\n').count() + 1;
         let message = error.message().replace('\n', " ");
-        SettingsError::Syntax { path: file.path.to_owned(), reason: format!("line {line}: {message}") }
+        SettingsError::Syntax {
+            path: file.path.to_owned(),
+            reason: format!("line {line}: {message}"),
+        }
     })
 }
 
 /// Returns the valid key that `key` is probably a misspelling of, if there is one.
 fn nearest(key: &str) -> Option<&'static str> {
     let key = key.replace('-', "_");
-    let distances = SETTINGS.iter().map(|setting| (strsim::levenshtein(&key, setting.key), setting.key));
+    let distances =
+        SETTINGS.iter().map(|setting| (strsim::levenshtein(&key, setting.key), setting.key));
     let (edits, candidate) = distances.min()?;
 
     // Do not suggest a short key such as `ca` if all of its letters would have to change.

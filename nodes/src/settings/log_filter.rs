@@ -6,7 +6,8 @@ const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
 /// Selects which events are logged.
 ///
-/// It is a level such as `info`, or a list with per-module levels such as `info,dfs_actors=debug`. The syntax is a subset of `tracing-subscriber`'s `EnvFilter`.
+/// It is a level such as `info`, or a list with per-module levels such as `info,dfs_actors=debug`.
+/// The syntax is a subset of `tracing-subscriber`'s `EnvFilter`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFilter(String);
 
@@ -15,13 +16,17 @@ impl LogFilter {
     #[must_use]
     pub fn parse(text: &str) -> Option<LogFilter> {
         let is_target = |target: &str| {
-            !target.is_empty() && target.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b':'))
+            !target.is_empty()
+                && target
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b':'))
         };
 
-        let is_valid = text.split(',').map(str::trim).all(|directive| match directive.split_once('=') {
-            Some((target, level)) => is_target(target) && LEVELS.contains(&level),
-            None => LEVELS.contains(&directive),
-        });
+        let is_valid =
+            text.split(',').map(str::trim).all(|directive| match directive.split_once('=') {
+                Some((target, level)) => is_target(target) && LEVELS.contains(&level),
+                None => LEVELS.contains(&directive),
+            });
 
         if is_valid { Some(LogFilter(text.replace(' ', ""))) } else { None }
     }

@@ -31,7 +31,8 @@ impl FromStr for Members {
         let mut addresses = BTreeSet::new();
 
         for part in text.split(',').map(str::trim) {
-            let (node, address) = parse_member(part).ok_or_else(|| InvalidMembers::Member(part.to_owned()))?;
+            let (node, address) =
+                parse_member(part).ok_or_else(|| InvalidMembers::Member(part.to_owned()))?;
             if members.insert(node, address).is_some() || !addresses.insert(address) {
                 return Err(InvalidMembers::Duplicate(part.to_owned()));
             }
@@ -57,8 +58,11 @@ impl Members {
         match self.0.get(&settings.node) {
             // With port 0, the node's real address is not known yet, so accept any.
             Some(address) if *address == own_address || own_address.port() == 0 => Ok(()),
-            _ => Err(Failure::new(FailureKind::Usage, "--members lacks this node, or has another address for it")
-                .hint(format_args!("add {}={own_address} to --members", settings.node))),
+            _ => Err(Failure::new(
+                FailureKind::Usage,
+                "--members lacks this node, or has another address for it",
+            )
+            .hint(format_args!("add {}={own_address} to --members", settings.node))),
         }
     }
 }
@@ -73,7 +77,16 @@ mod tests {
         assert_eq!(members.0.len(), 2);
         assert_eq!(members.0[&NodeId(1)], "[::1]:7001".parse().unwrap());
 
-        for text in ["", "1", "1=", "1=10.0.0.1", "0=10.0.0.1:7001", "1=10.0.0.1:0", "1=0.0.0.0:7001", "1=a:1,"] {
+        for text in [
+            "",
+            "1",
+            "1=",
+            "1=10.0.0.1",
+            "0=10.0.0.1:7001",
+            "1=10.0.0.1:0",
+            "1=0.0.0.0:7001",
+            "1=a:1,",
+        ] {
             assert!(matches!(text.parse::<Members>(), Err(InvalidMembers::Member(_))), "{text}");
         }
 

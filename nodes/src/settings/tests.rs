@@ -21,7 +21,10 @@ fn load(
 ) -> Result<NodeSettings, String> {
     let sources = Sources {
         file: Some(SettingsFile { path: Path::new("/etc/dfs/node.toml"), text }),
-        environment: environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+        environment: environment
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect(),
         flags: flags.iter().map(|(key, value)| (*key, (*value).to_owned())).collect(),
     };
     NodeSettings::load(role, &sources).map_err(|error| error.to_string())
@@ -38,17 +41,24 @@ fn a_file_is_read_with_its_paths_relative_to_it() {
     assert_eq!(settings.node, NodeId(2));
     assert_eq!(settings.data, Path::new("/etc/dfs/data"));
     assert_eq!(settings.key, Path::new("/secret/storage-2.key"));
-    assert_eq!((settings.max_udp_payload, settings.cache), (UDP_PAYLOAD_BYTES_DEFAULT, CACHE_DEFAULT));
+    assert_eq!(
+        (settings.max_udp_payload, settings.cache),
+        (UDP_PAYLOAD_BYTES_DEFAULT, CACHE_DEFAULT)
+    );
 
-    let RoleSettings::Storage { metadata, reserve } = settings.role else { panic!("a storage node") };
+    let RoleSettings::Storage { metadata, reserve } = settings.role else {
+        panic!("a storage node")
+    };
     assert_eq!(metadata.len(), 2);
     assert_eq!(reserve, Some(ByteCount(2 << 30)));
 }
 
 #[test]
 fn flags_override_the_environment_which_overrides_the_file() {
-    let environment = [("DFS_NODE", "3"), ("DFS_LOG_LEVEL", "debug"), ("DFS_CLUSTER", "/x"), ("PATH", "/bin")];
-    let settings = load(Role::Storage, FILE, &environment, &[("node", "4"), ("data", "here")]).unwrap();
+    let environment =
+        [("DFS_NODE", "3"), ("DFS_LOG_LEVEL", "debug"), ("DFS_CLUSTER", "/x"), ("PATH", "/bin")];
+    let settings =
+        load(Role::Storage, FILE, &environment, &[("node", "4"), ("data", "here")]).unwrap();
 
     assert_eq!(settings.node, NodeId(4));
     assert_eq!(settings.log_level.as_str(), "debug");
@@ -71,7 +81,9 @@ key = "metadata-1.key"
 
 /// Returns the `snapshot_entries` setting of a metadata node.
 fn snapshots_of(settings: Result<NodeSettings, String>) -> u64 {
-    let RoleSettings::Metadata { snapshot_entries, .. } = settings.unwrap().role else { panic!("a metadata node") };
+    let RoleSettings::Metadata { snapshot_entries, .. } = settings.unwrap().role else {
+        panic!("a metadata node")
+    };
     snapshot_entries
 }
 
@@ -99,13 +111,19 @@ fn snapshot_entries_outside_their_bounds_are_refused() {
     }
 
     let error = metadata(&format!("{METADATA_FILE}snapshot_entries = 20"), &[]).unwrap_err();
-    assert!(error.starts_with("snapshot_entries = \"20\" in /etc/dfs/node.toml is not valid; expected"), "{error}");
+    assert!(
+        error.starts_with("snapshot_entries = \"20\" in /etc/dfs/node.toml is not valid; expected"),
+        "{error}"
+    );
 }
 
 #[test]
 fn storage_nodes_have_no_snapshot_entries() {
     let error = storage(&format!("{FILE}snapshot_entries = 500")).unwrap_err();
-    assert_eq!(error, "\"snapshot_entries\" in /etc/dfs/node.toml is not a setting of storage nodes; remove it");
+    assert_eq!(
+        error,
+        "\"snapshot_entries\" in /etc/dfs/node.toml is not a setting of storage nodes; remove it"
+    );
 }
 
 #[test]
@@ -125,8 +143,8 @@ fn an_invalid_unit_is_reported_with_the_valid_values() {
     let error = load(Role::Storage, FILE, &[("DFS_RESERVE_BYTES", "5 gigs")], &[]).unwrap_err();
     assert_eq!(
         error,
-        "reserve_bytes = \"5 gigs\" in the environment (DFS_RESERVE_BYTES) is not valid; \
-         expected size such as 512MiB or 20GiB; 0 keeps nothing free"
+        "reserve_bytes = \"5 gigs\" in the environment (DFS_RESERVE_BYTES) is not valid; expected \
+         size such as 512MiB or 20GiB; 0 keeps nothing free"
     );
 }
 
@@ -151,11 +169,18 @@ fn values_outside_their_bounds_are_refused() {
         ("data", ""),
     ] {
         let error = load(Role::Storage, FILE, &[], &[(key, value)]).unwrap_err();
-        assert!(error.starts_with(&format!("{key} = {value:?} on the command line (--")), "{error}");
+        assert!(
+            error.starts_with(&format!("{key} = {value:?} on the command line (--")),
+            "{error}"
+        );
         assert!(error.contains("expected"), "{error}");
     }
 
-    assert!(storage(&FILE.replace("node = 2", "node = true")).unwrap_err().starts_with("node = \"true\""));
+    assert!(
+        storage(&FILE.replace("node = 2", "node = true"))
+            .unwrap_err()
+            .starts_with("node = \"true\"")
+    );
 }
 
 #[test]
@@ -176,7 +201,10 @@ fn impossible_combinations_are_refused_with_the_fix() {
 #[test]
 fn a_missing_setting_is_reported_with_every_way_to_set_it() {
     let error = storage(&FILE.replace("node = 2", "")).unwrap_err();
-    assert_eq!(error, "\"node\" is not set; use --node, DFS_NODE or `node = …` in the settings file");
+    assert_eq!(
+        error,
+        "\"node\" is not set; use --node, DFS_NODE or `node = …` in the settings file"
+    );
 
     let error = storage(&FILE.replace("metadata =", "# ")).unwrap_err();
     assert!(error.contains("--metadata"), "{error}");
@@ -203,7 +231,9 @@ fn a_certificate_of_another_node_is_refused() {
 #[test]
 fn every_setting_is_documented_and_has_its_own_key() {
     for (index, setting) in SETTINGS.iter().enumerate() {
-        assert!(!setting.about.is_empty() && !setting.bounds.is_empty() && !setting.default.is_empty());
+        assert!(
+            !setting.about.is_empty() && !setting.bounds.is_empty() && !setting.default.is_empty()
+        );
         assert!(SETTINGS[..index].iter().all(|other| other.key != setting.key), "{}", setting.key);
     }
 }

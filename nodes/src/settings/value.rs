@@ -21,7 +21,10 @@ impl Value {
             toml::Value::Integer(number) => Value::Text(number.to_string()),
             toml::Value::Boolean(flag) => Value::Text(flag.to_string()),
             toml::Value::Array(items) => {
-                let texts = items.iter().map(|item| item.as_str().map(str::to_owned)).collect::<Option<Vec<_>>>();
+                let texts = items
+                    .iter()
+                    .map(|item| item.as_str().map(str::to_owned))
+                    .collect::<Option<Vec<_>>>();
                 match texts {
                     Some(texts) => Value::List(texts),
                     None => Value::Other(toml::Value::Array(items).to_string()),
@@ -59,7 +62,8 @@ impl Value {
 
     /// Parses addresses from a list or from a comma-separated string.
     ///
-    /// Returns `None` if the list is empty, or if any address is invalid, is a wildcard or has port 0.
+    /// Returns `None` if the list is empty, or if any address is invalid, is a wildcard or has
+    /// port 0.
     pub fn addresses(&self) -> Option<Vec<HostAddress>> {
         let is_usable = |address: &HostAddress| match address {
             HostAddress::Ip(ip) => super::is_reachable(ip),

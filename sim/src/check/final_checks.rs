@@ -1,32 +1,40 @@
-//! The checks at the end of a run: replication is complete, every file can be read, and the history is linearizable.
+//! The checks at the end of a run: replication is complete, every file can be read, and the history
+//! is linearizable.
 
 use crate::check::history::Outcome;
 use crate::check::linearizability;
 use crate::check::references::TOOLS_COVER_REFERENCES;
 use crate::check::verdict::{Failure, Verdict};
-use crate::cluster::operator::{DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED};
+use crate::cluster::operator::{
+    DRAINS_END, METADATA_IS_RECOVERED, MOVES_END, OLD_METADATA_IS_STOPPED,
+};
 use crate::cluster::test_cluster::{
     ACTORS_STAY, NODES_STAY, ONE_PROCESS_PER_LOG, RECOVERS, STATUS_IS_HONEST, STOPS, TestCluster,
 };
 use crate::scenario::NO_TASK_IS_LEFT;
-use crate::scenario::machines::{CLONES_CHANGE_NOTHING, COMMANDS_CAN_BE_REPEATED, RELEASED_DISKS_ARE_SPARE};
+use crate::scenario::machines::{
+    CLONES_CHANGE_NOTHING, COMMANDS_CAN_BE_REPEATED, RELEASED_DISKS_ARE_SPARE,
+};
 use crate::scenario::random_run::{SPACE_RETURNS, WORKS_AFTER_FAULTS};
 use crate::workload::checked_user::{
-    BYTES_ARE_CORRECT, CheckedUser, LISTINGS_ARE_ORDERED, ONLY_WRITTEN_DATA_IS_SEEN, OPERATIONS_END,
-    SETTINGS_ARE_ATOMIC, TOKENS_ARE_CHECKED, VERSIONS_ARE_NOT_MIXED,
+    BYTES_ARE_CORRECT, CheckedUser, LISTINGS_ARE_ORDERED, ONLY_WRITTEN_DATA_IS_SEEN,
+    OPERATIONS_END, SETTINGS_ARE_ATOMIC, TOKENS_ARE_CHECKED, VERSIONS_ARE_NOT_MIXED,
 };
 use crate::workload::held_upload::UPLOADS_OUTLIVE_NODES;
-use crate::workload::mount::{LOCKS_END, ONE_HOLDER_COMMITS, OPEN_FILES_STAY, TREE_ACTS_LIKE_A_FILE_SYSTEM};
+use crate::workload::mount::{
+    LOCKS_END, ONE_HOLDER_COMMITS, OPEN_FILES_STAY, TREE_ACTS_LIKE_A_FILE_SYSTEM,
+};
 use crate::workload::objects::{
-    LOCKED_VERSIONS_STAY, OBJECTS_ARE_LINEARIZABLE, PARTS_ARE_FREED, REVOKED_KEYS_STAY_OUT, VERSIONS_ARE_KEPT,
+    LOCKED_VERSIONS_STAY, OBJECTS_ARE_LINEARIZABLE, PARTS_ARE_FREED, REVOKED_KEYS_STAY_OUT,
+    VERSIONS_ARE_KEPT,
 };
 use crate::workload::sleeper::LATE_RETRIES_CHANGE_NOTHING;
 use crate::workload::snapshots::{
     DIFFERENCES_ARE_COMPLETE, SNAPSHOTS_LEAVE_NOTHING, SNAPSHOTS_NEED_GRANTS, SNAPSHOTS_STAY,
 };
 use crate::workload::tenants::{
-    BYTES_STAY_SECRET, CHANGES_NEED_RIGHTS, GRANTS_WORK, NAMES_STAY_SECRET, QUOTAS_HOLD, REVOKED_USERS_STAY_OUT,
-    STOLEN_IDS_ARE_USELESS, USAGE_MATCHES_LISTINGS,
+    BYTES_STAY_SECRET, CHANGES_NEED_RIGHTS, GRANTS_WORK, NAMES_STAY_SECRET, QUOTAS_HOLD,
+    REVOKED_USERS_STAY_OUT, STOLEN_IDS_ARE_USELESS, USAGE_MATCHES_LISTINGS,
 };
 use dfs_client::ClientError;
 use dfs_core::id::{ChunkId, GroupIndex};
@@ -37,57 +45,135 @@ use tokio::time::{Instant, sleep};
 
 /// The name and description of each guarantee that a run checks besides the invariants.
 ///
-/// An invariant covers the machines' state at every moment. A guarantee covers behaviour that users and operators see.
+/// An invariant covers the machines' state at every moment. A guarantee covers behaviour that users
+/// and operators see.
 pub const GUARANTEES: &[(&str, &str)] = &[
-    (FILES_ARE_READABLE, "Every acknowledged file that no user has removed exists and can be read."),
+    (
+        FILES_ARE_READABLE,
+        "Every acknowledged file that no user has removed exists and can be read.",
+    ),
     (LINEARIZABLE, "Users see each name as if there were a single copy of the data."),
-    (TREE_ACTS_LIKE_A_FILE_SYSTEM, "Every call by two mounts and the plain client agrees with a file system model."),
-    (ONE_HOLDER_COMMITS, "Two holders of one lock never both commit, and no increment under a lock is lost."),
+    (
+        TREE_ACTS_LIKE_A_FILE_SYSTEM,
+        "Every call by two mounts and the plain client agrees with a file system model.",
+    ),
+    (
+        ONE_HOLDER_COMMITS,
+        "Two holders of one lock never both commit, and no increment under a lock is lost.",
+    ),
     (LOCKS_END, "After the faults each mount can take every lock."),
     (OPEN_FILES_STAY, "An open file keeps its bytes after its last name was removed."),
     (BYTES_ARE_CORRECT, "Users read exactly the bytes that were written."),
-    (VERSIONS_ARE_NOT_MIXED, "A reader never gets bytes of two versions of a file, even if it is replaced meanwhile."),
-    (ONLY_WRITTEN_DATA_IS_SEEN, "Users see only files, directories and uploads that a user has created."),
+    (
+        VERSIONS_ARE_NOT_MIXED,
+        "A reader never gets bytes of two versions of a file, even if it is replaced meanwhile.",
+    ),
+    (
+        ONLY_WRITTEN_DATA_IS_SEEN,
+        "Users see only files, directories and uploads that a user has created.",
+    ),
     (LISTINGS_ARE_ORDERED, "Listings are sorted and contain every entry once."),
     (SETTINGS_ARE_ATOMIC, "Settings that are changed together take effect together."),
     (TOKENS_ARE_CHECKED, "Storage nodes refuse clients that have no valid token."),
-    (NAMES_STAY_SECRET, "No reply and no refusal shows a name that its user may not see, or whether it exists."),
-    (BYTES_STAY_SECRET, "Without `read`, a user gets no bytes, tokens, extents or copies of a file."),
+    (
+        NAMES_STAY_SECRET,
+        "No reply and no refusal shows a name that its user may not see, or whether it exists.",
+    ),
+    (
+        BYTES_STAY_SECRET,
+        "Without `read`, a user gets no bytes, tokens, extents or copies of a file.",
+    ),
     (CHANGES_NEED_RIGHTS, "A change succeeds only if its user has the rights for it."),
-    (STOLEN_IDS_ARE_USELESS, "No user can use another user's uploads, sessions, stored replies or tokens."),
+    (
+        STOLEN_IDS_ARE_USELESS,
+        "No user can use another user's uploads, sessions, stored replies or tokens.",
+    ),
     (GRANTS_WORK, "Access is not denied to a user who has the rights."),
     (REVOKED_USERS_STAY_OUT, "No node serves a removed user or a revoked key."),
     (QUOTAS_HOLD, "No directory grows beyond its quota, not even with a hundred uploads at once."),
     (USAGE_MATCHES_LISTINGS, "The usage that a directory shows is the sum over its listing."),
-    (OBJECTS_ARE_LINEARIZABLE, "Gateways, mounts and plain clients see each key as if there were a single copy."),
-    (VERSIONS_ARE_KEPT, "Each acknowledged version of an object keeps its bytes until a user deletes it."),
-    (LOCKED_VERSIONS_STAY, "No request destroys, changes or weakens a version with a retention or a legal hold."),
+    (
+        OBJECTS_ARE_LINEARIZABLE,
+        "Gateways, mounts and plain clients see each key as if there were a single copy.",
+    ),
+    (
+        VERSIONS_ARE_KEPT,
+        "Each acknowledged version of an object keeps its bytes until a user deletes it.",
+    ),
+    (
+        LOCKED_VERSIONS_STAY,
+        "No request destroys, changes or weakens a version with a retention or a legal hold.",
+    ),
     (REVOKED_KEYS_STAY_OUT, "No request with a revoked access key succeeds."),
     (PARTS_ARE_FREED, "A completed or aborted multipart upload leaves no rows behind."),
-    (SNAPSHOTS_STAY, "A snapshot's names, attributes and bytes never change, and a restore brings them back."),
-    (DIFFERENCES_ARE_COMPLETE, "The difference between two states of a directory covers every changed name."),
-    (SNAPSHOTS_NEED_GRANTS, "A user who has lost a grant reads nothing in the snapshots of that directory."),
-    (SNAPSHOTS_LEAVE_NOTHING, "Deleting the last snapshot frees all rows and bytes that snapshots used."),
-    (TOOLS_COVER_REFERENCES, "`verify` and `replication` cover every older version and every multipart upload part."),
+    (
+        SNAPSHOTS_STAY,
+        "A snapshot's names, attributes and bytes never change, and a restore brings them back.",
+    ),
+    (
+        DIFFERENCES_ARE_COMPLETE,
+        "The difference between two states of a directory covers every changed name.",
+    ),
+    (
+        SNAPSHOTS_NEED_GRANTS,
+        "A user who has lost a grant reads nothing in the snapshots of that directory.",
+    ),
+    (
+        SNAPSHOTS_LEAVE_NOTHING,
+        "Deleting the last snapshot frees all rows and bytes that snapshots used.",
+    ),
+    (
+        TOOLS_COVER_REFERENCES,
+        "`verify` and `replication` cover every older version and every multipart upload part.",
+    ),
     (OPERATIONS_END, "Every user operation succeeds or fails in time."),
-    (RECOVERS, "After the faults the cluster becomes healthy without help, and no replication stays pending."),
-    (REPLICATION_IS_RESTORED, "After the faults every chunk gets enough replicas again without help."),
+    (
+        RECOVERS,
+        "After the faults the cluster becomes healthy without help, and no replication stays \
+         pending.",
+    ),
+    (
+        REPLICATION_IS_RESTORED,
+        "After the faults every chunk gets enough replicas again without help.",
+    ),
     (SPACE_RETURNS, "The space of deleted files and unfinished uploads is freed."),
-    (OLD_METADATA_IS_STOPPED, "Metadata nodes restored from an old copy refuse requests, and `status` says why."),
-    (METADATA_IS_RECOVERED, "A recovery from older metadata brings back exactly the files that it had."),
+    (
+        OLD_METADATA_IS_STOPPED,
+        "Metadata nodes restored from an old copy refuse requests, and `status` says why.",
+    ),
+    (
+        METADATA_IS_RECOVERED,
+        "A recovery from older metadata brings back exactly the files that it had.",
+    ),
     (DRAINS_END, "Every chunk on a draining storage node gets all its replicas on other nodes."),
-    (UPLOADS_OUTLIVE_NODES, "An open upload succeeds even if storage nodes with its chunks are removed."),
-    (LATE_RETRIES_CHANGE_NOTHING, "A request is not executed again, however late its client retries."),
+    (
+        UPLOADS_OUTLIVE_NODES,
+        "An open upload succeeds even if storage nodes with its chunks are removed.",
+    ),
+    (
+        LATE_RETRIES_CHANGE_NOTHING,
+        "A request is not executed again, however late its client retries.",
+    ),
     (MOVES_END, "Rebalancing finishes, and leaves all replicas spread over the failure domains."),
     (WORKS_AFTER_FAULTS, "After the faults a file can be written and read."),
-    (STATUS_IS_HONEST, "`status` is unhealthy if a chunk's replicas are all known to be bad, or a Raft log is stuck."),
+    (
+        STATUS_IS_HONEST,
+        "`status` is unhealthy if a chunk's replicas are all known to be bad, or a Raft log is \
+         stuck.",
+    ),
     (NODES_STAY, "A node exits by itself only if its disk or its store has failed."),
     (ACTORS_STAY, "An actor fails only because of a fault."),
     (NO_TASK_IS_LEFT, "No tasks remain after all nodes and users have exited."),
     (ONE_PROCESS_PER_LOG, "If two metadata processes have the same log, one of them abandons it."),
-    (RELEASED_DISKS_ARE_SPARE, "A disk that was reported as safe to wipe has no needed replica, and gets none later."),
+    (
+        RELEASED_DISKS_ARE_SPARE,
+        "A disk that was reported as safe to wipe has no needed replica, and gets none later.",
+    ),
     (CLONES_CHANGE_NOTHING, "The clone of a machine cannot remove the nodes of the original."),
-    (COMMANDS_CAN_BE_REPEATED, "A machine command can be repeated after a power cut interrupts it."),
+    (
+        COMMANDS_CAN_BE_REPEATED,
+        "A machine command can be repeated after a power cut interrupts it.",
+    ),
     (STOPS, "A node stops within a minute of the request."),
 ];
 
@@ -99,7 +185,8 @@ const REPLICATION_IS_RESTORED: &str = "replication-is-restored";
 
 /// Maximum time until all chunks have enough replicas.
 ///
-/// A new leader waits 30 s for heartbeats, gives the primary another 30 s to replicate, and retries a failure after 60 s.
+/// A new leader waits 30 s for heartbeats, gives the primary another 30 s to replicate, and retries
+/// a failure after 60 s.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(240);
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -140,7 +227,10 @@ async fn replicated_by(judge: CheckedUser<'_>, name: &FileName, deadline: Instan
 }
 
 /// Describes the file's first chunk with too few replicas, if there is one.
-async fn find_under_replicated_chunk(judge: CheckedUser<'_>, name: &FileName) -> Result<Option<String>, ClientError> {
+async fn find_under_replicated_chunk(
+    judge: CheckedUser<'_>,
+    name: &FileName,
+) -> Result<Option<String>, ClientError> {
     let client = judge.user.client();
     let info = match client.tree().stat(name.clone()).await {
         Err(ClientError::NotFound { .. }) => return Ok(None),
@@ -153,7 +243,8 @@ async fn find_under_replicated_chunk(judge: CheckedUser<'_>, name: &FileName) ->
 
     let mut next_group = 0;
     while u64::from(next_group) < group_count {
-        let page = client.tree().locate_page(info.inode, blob, GroupIndex(next_group)).await?.groups;
+        let page =
+            client.tree().locate_page(info.inode, blob, GroupIndex(next_group)).await?.groups;
         for group in &page {
             for slot in 0..u32::try_from(group.chunks.len()).unwrap_or(0) {
                 let id = ChunkId { blob: group.blob, index: group.group.chunk(slot) };
@@ -178,7 +269,8 @@ pub async fn check_every_file(judge: CheckedUser<'_>) -> Verdict {
         if let Some(file) = oracle.acknowledged_file(&name) {
             judge.shared.tally.checked(FILES_ARE_READABLE, 1);
             if outcome != Outcome::Found(file.content) {
-                let detail = format!("{name} has content {}, but reading it gave {outcome:?}", file.content);
+                let detail =
+                    format!("{name} has content {}, but reading it gave {outcome:?}", file.content);
                 return Err(Failure::correctness(FILES_ARE_READABLE, detail).into());
             }
         }

@@ -1,7 +1,8 @@
-//! The history of a run: the clients' file operations and their outcomes, for the linearizability check.
+//! The history of a run: the clients' file operations and their outcomes, for the linearizability
+//! check.
 //!
-//! Each client records its calls: once before it sends the request, and again when it knows the outcome. If a client
-//! disappears, the outcome of its call stays *unknown*.
+//! Each client records its calls: once before it sends the request, and again when it knows the
+//! outcome. If a client disappears, the outcome of its call stays *unknown*.
 
 use dfs_core::name::FileName;
 use parking_lot::{Mutex, MutexGuard};
@@ -34,7 +35,8 @@ pub enum Operation {
 pub enum Outcome {
     /// The write took effect.
     Done,
-    /// The upload was refused, because the name already exists or another client has overwritten the file meanwhile.
+    /// The upload was refused, because the name already exists or another client has overwritten
+    /// the file meanwhile.
     Exists,
     /// The deletion was refused, because the name does not exist.
     NotFound,
@@ -104,14 +106,21 @@ impl Default for History {
 impl History {
     /// Creates an empty history that begins now, when no file exists.
     pub fn new() -> History {
-        History(Arc::new(Mutex::new(RecordedCalls { start: Instant::now(), moments: 0, calls: BTreeMap::new() })))
+        History(Arc::new(Mutex::new(RecordedCalls {
+            start: Instant::now(),
+            moments: 0,
+            calls: BTreeMap::new(),
+        })))
     }
 
     /// Records that a client begins an operation.
     pub fn invoke(&self, client: u64, name: &FileName, operation: Operation) -> CallId {
         let mut record = self.lock();
         let invoked = record.moment();
-        record.add(name, Call { client, operation, outcome: Outcome::Unknown, invoked, responded: None })
+        record.add(
+            name,
+            Call { client, operation, outcome: Outcome::Unknown, invoked, responded: None },
+        )
     }
 
     /// Records the outcome of a call.
@@ -132,11 +141,19 @@ impl History {
     }
 
     /// Records an operation that began at `since` and ends now.
-    pub fn observe(&self, client: u64, name: &FileName, since: Moment, operation: Operation, outcome: Outcome) {
+    pub fn observe(
+        &self,
+        client: u64,
+        name: &FileName,
+        since: Moment,
+        operation: Operation,
+        outcome: Outcome,
+    ) {
         let mut record = self.lock();
         let responded = record.moment();
 
-        let call = Call { client, operation, outcome: Outcome::Unknown, invoked: since, responded: None };
+        let call =
+            Call { client, operation, outcome: Outcome::Unknown, invoked: since, responded: None };
         let call = record.add(name, call);
         record.respond(&call, outcome, responded);
     }
@@ -166,7 +183,11 @@ impl RecordedCalls {
     fn respond(&mut self, id: &CallId, outcome: Outcome, responded: Moment) {
         let call = self.calls.get_mut(&id.name).and_then(|calls| calls.get_mut(id.index));
         let call = call.expect("the history has recorded the call");
-        assert!(call.operation.can_have(outcome), "{:?} cannot have the outcome {outcome:?}", call.operation);
+        assert!(
+            call.operation.can_have(outcome),
+            "{:?} cannot have the outcome {outcome:?}",
+            call.operation
+        );
 
         call.outcome = outcome;
         call.responded = Some(responded);
@@ -185,7 +206,9 @@ impl Operation {
     fn can_have(self, outcome: Outcome) -> bool {
         match outcome {
             Outcome::Done => self.writes(),
-            Outcome::Exists => matches!(self, Operation::Create { .. } | Operation::Overwrite { .. }),
+            Outcome::Exists => {
+                matches!(self, Operation::Create { .. } | Operation::Overwrite { .. })
+            }
             Outcome::NotFound => self == Operation::Delete,
             Outcome::Found(_) | Outcome::Present | Outcome::Absent => !self.writes(),
             Outcome::Failed | Outcome::Unknown => true,
@@ -245,8 +268,10 @@ mod tests {
         let outcomes: Vec<_> = calls.iter().map(|call| (call.client, call.outcome)).collect();
         assert_eq!(outcomes, [(1, Outcome::Done), (2, Outcome::Unknown), (3, Outcome::Present)]);
 
-        let orders: Vec<_> =
-            calls.iter().map(|call| (call.invoked.order, call.responded.map(|moment| moment.order))).collect();
+        let orders: Vec<_> = calls
+            .iter()
+            .map(|call| (call.invoked.order, call.responded.map(|moment| moment.order)))
+            .collect();
         assert_eq!(orders, [(1, Some(4)), (3, None), (2, Some(5))]);
         assert_eq!(calls[0].responded.unwrap().at, Duration::from_secs(1));
     }

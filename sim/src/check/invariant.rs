@@ -1,10 +1,12 @@
 //! Invariants: rules that hold at every moment of every run, whatever faults are injected.
 //!
-//! Each invariant has its own file, which gives its reason or source. Invariants check the data on the machines
-//! ([`crate::cluster::inspect`]) instead of trusting the nodes' reports. They remember earlier data to detect forbidden changes. Each
-//! invariant also counts its comparisons, called *facts*, so that a report reveals a check that never saw any data.
+//! Each invariant has its own file, which gives its reason or source. Invariants check the data on
+//! the machines ([`crate::cluster::inspect`]) instead of trusting the nodes' reports. They remember
+//! earlier data to detect forbidden changes. Each invariant also counts its comparisons, called
+//! *facts*, so that a report reveals a check that never saw any data.
 //!
-//! Invariants do not cover progress, or failures that only users can observe: wrong bytes, inconsistent histories and timeouts.
+//! Invariants do not cover progress, or failures that only users can observe: wrong bytes,
+//! inconsistent histories and timeouts.
 
 mod acknowledged_data_is_kept;
 mod acknowledged_data_spans_hosts;
@@ -84,7 +86,11 @@ struct Rule {
 
 fn rule<I: Invariant + Default + 'static>() -> Rule {
     let mut invariant = I::default();
-    Rule { name: I::NAME, statement: I::STATEMENT, check: Box::new(move |evidence| invariant.check(evidence)) }
+    Rule {
+        name: I::NAME,
+        statement: I::STATEMENT,
+        check: Box::new(move |evidence| invariant.check(evidence)),
+    }
 }
 
 /// Returns all invariants, in the order in which they are checked.
@@ -148,8 +154,9 @@ impl Invariants {
 
     /// Reads all nodes, and describes each stored replica that is unused or surplus.
     ///
-    /// Ignores replicas that a fault damaged, because a store forgets them when it loses its index. Also ignores deleted
-    /// records, and abandoned records on a disk that keeps holes: both stay until their segment is compacted.
+    /// Ignores replicas that a fault damaged, because a store forgets them when it loses its index.
+    /// Also ignores deleted records, and abandoned records on a disk that keeps holes: both stay
+    /// until their segment is compacted.
     pub fn find_garbage(
         &mut self,
         nodes: &[InspectedNode],
@@ -161,15 +168,20 @@ impl Invariants {
         let is_used = |node: &NodeId, key: &RecordKey| {
             let chunk = state.chunks.get(&key.chunk).filter(|chunk| chunk.epoch == key.epoch);
             let target_replicas = state.copies_wanted(key.chunk).unwrap_or(0);
-            chunk.is_some_and(|chunk| chunk.holders.contains(node) && chunk.holders.len() <= target_replicas)
+            chunk.is_some_and(|chunk| {
+                chunk.holders.contains(node) && chunk.holders.len() <= target_replicas
+            })
         };
 
         let mut garbage = Vec::new();
         for (id, node) in &view.storage {
-            let keeps_holes =
-                nodes.iter().any(|other| other.name == NodeName::storage(*id) && other.disk.keeps_holes());
-            let is_hole =
-                |condition| condition == RecordCondition::Dead || keeps_holes && condition == RecordCondition::Unsealed;
+            let keeps_holes = nodes
+                .iter()
+                .any(|other| other.name == NodeName::storage(*id) && other.disk.keeps_holes());
+            let is_hole = |condition| {
+                condition == RecordCondition::Dead
+                    || keeps_holes && condition == RecordCondition::Unsealed
+            };
 
             for record in node.records.values() {
                 let is_garbage = !is_hole(record.condition)
@@ -177,7 +189,8 @@ impl Invariants {
                     && !state.tables.is_quarantined(record.key.chunk.blob.number)
                     && !destroyed.contains(*id, &record.key);
                 if is_garbage {
-                    garbage.push(format!("{} on {} ({:?})", record.key, node.name, record.condition));
+                    garbage
+                        .push(format!("{} on {} ({:?})", record.key, node.name, record.condition));
                 }
             }
         }
@@ -196,7 +209,8 @@ impl Invariants {
         let evidence = Evidence { view: self.inspector.inspect(nodes, depth)?, truth };
 
         for rule in &mut self.rules {
-            let facts = (rule.check)(&evidence).map_err(|detail| Failure::correctness(rule.name, detail))?;
+            let facts = (rule.check)(&evidence)
+                .map_err(|detail| Failure::correctness(rule.name, detail))?;
             tally.checked(rule.name, facts);
         }
         Ok(())

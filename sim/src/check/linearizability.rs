@@ -1,19 +1,22 @@
 //! Checks that a history is linearizable.
 //!
-//! Each call must appear to take effect at one moment between its start and its response, as if there were a single copy of the data.
+//! Each call must appear to take effect at one moment between its start and its response, as if
+//! there were a single copy of the data.
 //!
-//! At each moment, a file name either does not exist or has one content. Names are checked one by one, which is
-//! equivalent to checking them together (locality: Herlihy and Wing, *Linearizability*, 1990). The error shows the
-//! calls of the name that contradict each other.
+//! At each moment, a file name either does not exist or has one content. Names are checked one by
+//! one, which is equivalent to checking them together (locality: Herlihy and Wing,
+//! *Linearizability*, 1990). The error shows the calls of the name that contradict each other.
 //!
-//! An overwrite counts as one write, although it looks up its name at the beginning and at the end of the upload.
-//! Scripted scenarios ([`crate::scenario::scripted`]) show that no version is lost in between.
+//! An overwrite counts as one write, although it looks up its name at the beginning and at the end
+//! of the upload. Scripted scenarios ([`crate::scenario::scripted`]) show that no version is lost
+//! in between.
 //!
-//! A move counts as two calls: the deletion of the old name and the creation of the new one. That is weaker than one
-//! atomic step, but a call with two names would make it impossible to check names one by one. Scripted scenarios show with
-//! listings that moves are atomic.
+//! A move counts as two calls: the deletion of the old name and the creation of the new one. That
+//! is weaker than one atomic step, but a call with two names would make it impossible to check
+//! names one by one. Scripted scenarios show with listings that moves are atomic.
 //!
-//! Consistency across names is not checked, because the system does not guarantee it. For example, a long listing need not show a single moment.
+//! Consistency across names is not checked, because the system does not guarantee it. For example,
+//! a long listing need not show a single moment.
 
 mod bits;
 mod excerpt;
@@ -52,9 +55,11 @@ pub enum CheckError {
     Violation(Box<Violation>),
     /// The search reached its limit without a result.
     ///
-    /// This does not indicate a bug in the system. The workload should let fewer clients share a name.
+    /// This does not indicate a bug in the system. The workload should let fewer clients share a
+    /// name.
     #[error(
-        "{name} has {operations} operations, {unknown} of them unknown: no order was found within {limit} configurations"
+        "{name} has {operations} operations, {unknown} of them unknown: no order was found within \
+         {limit} configurations"
     )]
     TooHard {
         name: FileName,
@@ -73,7 +78,8 @@ pub struct Violation {
     pub call: Call,
     /// Describes the contents that the name could have had during the impossible call.
     pub held: String,
-    /// The calls that prove the contradiction, including `call`, in the order in which they started.
+    /// The calls that prove the contradiction, including `call`, in the order in which they
+    /// started.
     pub excerpt: Vec<Call>,
     /// Number of calls on this name that `excerpt` leaves out.
     pub left_out: usize,
@@ -96,10 +102,17 @@ pub fn check(history: &History) -> Result<CheckStatistics, CheckError> {
         match result {
             SearchResult::Ordered => {}
             SearchResult::TooHard => {
-                return Err(CheckError::TooHard { name, operations, unknown, limit: CONFIGURATIONS_MAX });
+                return Err(CheckError::TooHard {
+                    name,
+                    operations,
+                    unknown,
+                    limit: CONFIGURATIONS_MAX,
+                });
             }
             SearchResult::Impossible(obstacle) => {
-                return Err(CheckError::Violation(Box::new(Violation::new(name, &calls, &obstacle))));
+                return Err(CheckError::Violation(Box::new(Violation::new(
+                    name, &calls, &obstacle,
+                ))));
             }
         }
     }
@@ -140,7 +153,11 @@ impl fmt::Display for Violation {
         )?;
         write!(f, ", but the name can only have contained {held}")?;
 
-        write!(f, "\n    {:>12} {:>12} {:>6}  {:<16} outcome", "invoked", "responded", "client", "operation")?;
+        write!(
+            f,
+            "\n    {:>12} {:>12} {:>6}  {:<16} outcome",
+            "invoked", "responded", "client", "operation"
+        )?;
         for row in &self.excerpt {
             let mark = if row == call { '>' } else { ' ' };
             let start = seconds(row.invoked.at);

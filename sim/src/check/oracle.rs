@@ -1,11 +1,12 @@
-//! The oracle records what the system has guaranteed to users: which files must exist, and with which content.
+//! The oracle records what the system has guaranteed to users: which files must exist, and with
+//! which content.
 //!
 //! Every upload has a unique content, whose id is also the file's modification time. So each reply
 //! shows which content a file has, even if the file is empty.
 //!
-//! A file must exist from the acknowledgement of its upload until a user requests a
-//! deletion, an overwrite or a move. Once a move is acknowledged, the file must exist under its new name. A failed
-//! write guarantees nothing: the file may or may not exist.
+//! A file must exist from the acknowledgement of its upload until a user requests a deletion, an
+//! overwrite or a move. Once a move is acknowledged, the file must exist under its new name. A
+//! failed write guarantees nothing: the file may or may not exist.
 
 use crate::workload::content::Content;
 use dfs_core::id::BlobNumber;
@@ -42,7 +43,8 @@ struct OracleState {
     acknowledged: BTreeMap<ContentId, AcknowledgedFile>,
     /// The versions of objects that a lock protects. They must exist, with or without a name.
     retained: Vec<AcknowledgedFile>,
-    /// For each file name, the number of requests that may remove its file: deletions, overwrites and moves.
+    /// For each file name, the number of requests that may remove its file: deletions, overwrites
+    /// and moves.
     removals: BTreeMap<FileName, Removals>,
 }
 
@@ -115,7 +117,8 @@ impl AcknowledgedFile {
             name: info.name.clone(),
             content,
             chunks: u32::try_from(info.chunk_size.chunk_count(info.size)).unwrap_or(u32::MAX),
-            // Compute the write quorum independently, so that a bug in the production code cannot weaken the check.
+            // Compute the write quorum independently, so that a bug in the production code cannot
+            // weaken the check.
             write_quorum: info.replication / 2 + 1,
         }
     }
@@ -133,7 +136,9 @@ impl Oracle {
         let mut state = self.0.borrow_mut();
         let id = state.contents.len() as ContentId + 1;
         let content = Content::new(id, length);
-        state.contents.insert(id, UploadedContent { content, names: BTreeSet::from([name.clone()]) });
+        state
+            .contents
+            .insert(id, UploadedContent { content, names: BTreeSet::from([name.clone()]) });
 
         let removals = state.removals(name);
         UploadAttempt { id, content, name: name.clone(), removals, overwrites: false }
@@ -142,10 +147,17 @@ impl Oracle {
     /// Records that a name's latest content is uploaded again. Returns `None` if it had none.
     pub fn repeat_upload(&self, name: &FileName) -> Option<UploadAttempt> {
         let state = self.0.borrow();
-        let (id, upload) = state.contents.iter().rev().find(|(_, upload)| upload.names.contains(name))?;
+        let (id, upload) =
+            state.contents.iter().rev().find(|(_, upload)| upload.names.contains(name))?;
 
         let removals = state.removals(name);
-        Some(UploadAttempt { id: *id, content: upload.content, name: name.clone(), removals, overwrites: false })
+        Some(UploadAttempt {
+            id: *id,
+            content: upload.content,
+            name: name.clone(),
+            removals,
+            overwrites: false,
+        })
     }
 
     /// Records the start of an upload that may replace an existing file.
@@ -171,7 +183,10 @@ impl Oracle {
         let removals = state.removals(&attempt.name);
         let own_removals = u64::from(attempt.overwrites);
         if removals == attempt.removals && removals.pending == own_removals {
-            let file = AcknowledgedFile { name: attempt.name.clone(), ..AcknowledgedFile::of(attempt.id, info) };
+            let file = AcknowledgedFile {
+                name: attempt.name.clone(),
+                ..AcknowledgedFile::of(attempt.id, info)
+            };
             state.acknowledged.insert(attempt.id, file);
         }
         drop(state);
@@ -189,7 +204,9 @@ impl Oracle {
         // From now on, any content of the old name may appear under the new name.
         let mut state = self.0.borrow_mut();
         let mut contents = Vec::new();
-        for (id, upload) in state.contents.iter_mut().filter(|(_, upload)| upload.names.contains(from)) {
+        for (id, upload) in
+            state.contents.iter_mut().filter(|(_, upload)| upload.names.contains(from))
+        {
             upload.names.insert(to.clone());
             contents.push(*id);
         }
@@ -211,7 +228,9 @@ impl Oracle {
         let mut state = self.0.borrow_mut();
         let removals = state.removals(&pending_move.to);
         if removals == pending_move.target_removals && removals.pending == 0 {
-            state.acknowledged.insert(file.content, AcknowledgedFile { name: pending_move.to.clone(), ..file });
+            state
+                .acknowledged
+                .insert(file.content, AcknowledgedFile { name: pending_move.to.clone(), ..file });
         }
     }
 
@@ -257,14 +276,23 @@ impl Oracle {
         let id = info.attributes.modified.0.cast_unsigned();
         let state = self.0.borrow();
         let Some(UploadedContent { content, names }) = state.contents.get(&id) else {
-            return Err(format!("{} exists as file {}, but no user uploaded it", info.name, info.inode));
+            return Err(format!(
+                "{} exists as file {}, but no user uploaded it",
+                info.name, info.inode
+            ));
         };
 
         if !names.contains(&info.name) {
-            return Err(format!("file {} is named {}, but no user gave it that name", info.inode, info.name));
+            return Err(format!(
+                "file {} is named {}, but no user gave it that name",
+                info.inode, info.name
+            ));
         }
         if content.length != info.size {
-            return Err(format!("{} has {} bytes instead of {}", info.name, info.size, content.length));
+            return Err(format!(
+                "{} has {} bytes instead of {}",
+                info.name, info.size, content.length
+            ));
         }
         if info.attributes != attributes_of(id) {
             return Err(format!("{} has the attributes {:?}", info.name, info.attributes));
@@ -307,7 +335,8 @@ impl Oracle {
     /// Returns every name to which a file was ever uploaded or moved.
     pub fn names(&self) -> Vec<FileName> {
         let state = self.0.borrow();
-        let names: BTreeSet<&FileName> = state.contents.values().flat_map(|upload| &upload.names).collect();
+        let names: BTreeSet<&FileName> =
+            state.contents.values().flat_map(|upload| &upload.names).collect();
         names.into_iter().cloned().collect()
     }
 }
@@ -350,7 +379,10 @@ mod tests {
         oracle.upload_acknowledged(&a, &info(&a, 1));
         oracle.begin_removal(&name("b"));
         oracle.upload_acknowledged(&b, &info(&b, 2));
-        assert_eq!(oracle.acknowledged_file(&name("a")).map(|file| (file.chunks, file.write_quorum)), Some((0, 2)));
+        assert_eq!(
+            oracle.acknowledged_file(&name("a")).map(|file| (file.chunks, file.write_quorum)),
+            Some((0, 2))
+        );
         assert_eq!(oracle.acknowledged_file(&name("b")), None, "the deletion may have removed it");
 
         oracle.begin_removal(&name("a"));
@@ -408,9 +440,14 @@ mod tests {
         oracle.upload_acknowledged(&attempt, &info(&attempt, 1));
 
         let pending_move = oracle.begin_move(&name("a"), &name("b"));
-        assert_eq!((pending_move.contents.as_slice(), oracle.acknowledged_files().len()), (&[attempt.id][..], 0));
+        assert_eq!(
+            (pending_move.contents.as_slice(), oracle.acknowledged_files().len()),
+            (&[attempt.id][..], 0)
+        );
         let moved_info = FileInfo { name: name("b"), ..info(&attempt, 1) };
-        assert!(oracle.content_of(&moved_info).is_ok() && oracle.content_of(&info(&attempt, 1)).is_ok());
+        assert!(
+            oracle.content_of(&moved_info).is_ok() && oracle.content_of(&info(&attempt, 1)).is_ok()
+        );
 
         oracle.move_acknowledged(&pending_move, AcknowledgedFile::of(attempt.id, &moved_info));
         assert_eq!(oracle.acknowledged_file(&name("b")).map(|file| file.content), Some(attempt.id));

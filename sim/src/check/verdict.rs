@@ -72,7 +72,10 @@ impl Failure {
         if let Some(ClusterError::NotInTime { .. }) = error.downcast_ref::<ClusterError>() {
             return Failure::liveness(RECOVERS, error);
         }
-        error.downcast_ref::<Failure>().cloned().unwrap_or_else(|| Failure::crash("the-run-goes-on", error))
+        error
+            .downcast_ref::<Failure>()
+            .cloned()
+            .unwrap_or_else(|| Failure::crash("the-run-goes-on", error))
     }
 
     /// Creates a failure for a part of the system that failed unexpectedly.

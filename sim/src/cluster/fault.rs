@@ -50,7 +50,11 @@ pub enum FaultKind {
 /// Each kind of fault with its name and description, in the order of the enum.
 const TABLE: [(FaultKind, &str, &str); FaultKind::TaskPanic as usize + 1] = [
     (FaultKind::Crash, "crash", "A node is killed, as by SIGKILL. All its writes survive."),
-    (FaultKind::PowerCut, "power-cut", "A machine loses power. Unsynced data is lost, torn or kept."),
+    (
+        FaultKind::PowerCut,
+        "power-cut",
+        "A machine loses power. Unsynced data is lost, torn or kept.",
+    ),
     (FaultKind::CutSync, "cut-sync", "A machine loses power in the middle of its next fsync."),
     (FaultKind::Blackout, "blackout", "All machines lose power at the same moment."),
     (FaultKind::Stop, "stop", "A node is stopped, as by SIGTERM, and started again later."),
@@ -59,31 +63,87 @@ const TABLE: [(FaultKind, &str, &str); FaultKind::TaskPanic as usize + 1] = [
     (FaultKind::CutOff, "cut-off", "A node is cut off from the other nodes of its role only."),
     (FaultKind::Unplug, "unplug", "A node is cut off from all nodes and users."),
     (FaultKind::Mute, "mute", "Packets from one node to another are lost, in one direction only."),
-    (FaultKind::LostReplies, "lost-replies", "Packets from a node to users are lost, but their requests arrive."),
+    (
+        FaultKind::LostReplies,
+        "lost-replies",
+        "Packets from a node to users are lost, but their requests arrive.",
+    ),
     (FaultKind::SlowLink, "slow-link", "A node's links have high latency and low bandwidth."),
     (FaultKind::BadLink, "bad-link", "A node's links lose, duplicate and reorder many packets."),
-    (FaultKind::NarrowLink, "narrow-link", "A node or a user has a link of 1 to 10 Mbit/s with a long queue."),
-    (FaultKind::Starved, "starved", "A node or a user gets a tenth of a CPU, in slices of 10 to 50 ms."),
-    (FaultKind::SlowDisk, "slow-disk", "Each operation of a node's disk takes tens of milliseconds."),
+    (
+        FaultKind::NarrowLink,
+        "narrow-link",
+        "A node or a user has a link of 1 to 10 Mbit/s with a long queue.",
+    ),
+    (
+        FaultKind::Starved,
+        "starved",
+        "A node or a user gets a tenth of a CPU, in slices of 10 to 50 ms.",
+    ),
+    (
+        FaultKind::SlowDisk,
+        "slow-disk",
+        "Each operation of a node's disk takes tens of milliseconds.",
+    ),
     (FaultKind::StallingDisk, "stalling-disk", "Some operations of a node's disk take seconds."),
     (FaultKind::SlowSync, "slow-sync", "Each fsync of a metadata node takes 0.25 to 1 s."),
     (FaultKind::HungSync, "hung-sync", "Every fsync on a node hangs until the fault ends."),
-    (FaultKind::FullDisk, "full-disk", "A storage node's disk is full, or a metadata node's disk is nearly full."),
-    (FaultKind::FilledDisk, "filled-disk", "Another program takes all free space on a storage node's disk."),
-    (FaultKind::FailingSync, "failing-sync", "A node's disk reports errors instead of syncing data."),
+    (
+        FaultKind::FullDisk,
+        "full-disk",
+        "A storage node's disk is full, or a metadata node's disk is nearly full.",
+    ),
+    (
+        FaultKind::FilledDisk,
+        "filled-disk",
+        "Another program takes all free space on a storage node's disk.",
+    ),
+    (
+        FaultKind::FailingSync,
+        "failing-sync",
+        "A node's disk reports errors instead of syncing data.",
+    ),
     (FaultKind::FailingReads, "failing-reads", "Some reads of a node's disk fail."),
     (FaultKind::ShortReads, "short-reads", "Some reads of a node's disk return too few bytes."),
     (FaultKind::Rot, "rot", "Bits of chunks flip on a storage node's disk."),
-    (FaultKind::LostSegment, "lost-segment", "A storage node loses power, and a segment file is lost or truncated."),
-    (FaultKind::ClockJump, "clock-jump", "A node's wall clock jumps forward or back by up to six hours."),
-    (FaultKind::NewAddress, "new-address", "A metadata node is stopped, and returns at another address."),
+    (
+        FaultKind::LostSegment,
+        "lost-segment",
+        "A storage node loses power, and a segment file is lost or truncated.",
+    ),
+    (
+        FaultKind::ClockJump,
+        "clock-jump",
+        "A node's wall clock jumps forward or back by up to six hours.",
+    ),
+    (
+        FaultKind::NewAddress,
+        "new-address",
+        "A metadata node is stopped, and returns at another address.",
+    ),
     (FaultKind::OlderDisk, "older-disk", "A node returns with an old state of its disk."),
-    (FaultKind::OlderLog, "older-log", "A metadata node returns with an old disk, if the others have its entries."),
+    (
+        FaultKind::OlderLog,
+        "older-log",
+        "A metadata node returns with an old disk, if the others have its entries.",
+    ),
     (FaultKind::Cloned, "cloned", "A copy of a running metadata node starts at another address."),
-    (FaultKind::RottenSnapshot, "rotten-snapshot", "A bit flips in the snapshot file of a metadata node."),
+    (
+        FaultKind::RottenSnapshot,
+        "rotten-snapshot",
+        "A bit flips in the snapshot file of a metadata node.",
+    ),
     (FaultKind::EmptyDisk, "empty-disk", "A node returns with an empty disk."),
-    (FaultKind::DamagedStores, "damaged-stores", "A node is killed, and its key-value stores do not open again."),
-    (FaultKind::BadSector, "bad-sector", "A storage node is killed, and cannot read a sector that it needs to start."),
+    (
+        FaultKind::DamagedStores,
+        "damaged-stores",
+        "A node is killed, and its key-value stores do not open again.",
+    ),
+    (
+        FaultKind::BadSector,
+        "bad-sector",
+        "A storage node is killed, and cannot read a sector that it needs to start.",
+    ),
     (FaultKind::TaskPanic, "task-panic", "A background task or a worker thread of a node panics."),
 ];
 
@@ -143,7 +203,8 @@ impl FaultKind {
 
     /// True if this kind of fault destroys data permanently.
     ///
-    /// The system tolerates that on W − 1 of a chunk's holders, where W is the write quorum, and on a minority of the metadata nodes.
+    /// The system tolerates that on W − 1 of a chunk's holders, where W is the write quorum, and on
+    /// a minority of the metadata nodes.
     pub fn destroys_data(self) -> bool {
         matches!(
             self,

@@ -1,7 +1,7 @@
 //! A simulated S3 gateway: the client library with a gateway's certificate, on its own machine.
 //!
-//! A gateway is stateless, so it can be killed and restarted at any time. HTTP and signatures are not simulated: the caller
-//! names the signer of each request directly.
+//! A gateway is stateless, so it can be killed and restarted at any time. HTTP and signatures are
+//! not simulated: the caller names the signer of each request directly.
 
 use crate::check::verdict::{AnyError, Verdict};
 use crate::world::Machine;
@@ -42,8 +42,13 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    pub(super) fn start(machine: Machine, identity: Identity, seeds: Vec<SocketAddr>) -> Result<Gateway, AnyError> {
-        let gateway = Gateway { machine: machine.into(), identity, seeds, client: RefCell::default() };
+    pub(super) fn start(
+        machine: Machine,
+        identity: Identity,
+        seeds: Vec<SocketAddr>,
+    ) -> Result<Gateway, AnyError> {
+        let gateway =
+            Gateway { machine: machine.into(), identity, seeds, client: RefCell::default() };
         gateway.boot()?;
         Ok(gateway)
     }
@@ -78,7 +83,12 @@ impl Gateway {
     /// Starts a gateway that is down.
     pub fn boot(&self) -> Verdict {
         let world = self.machine.borrow_mut().boot().world;
-        let client = Client::new(&world, self.identity.clone(), self.seeds.clone(), ClientSettings::default())?;
+        let client = Client::new(
+            &world,
+            self.identity.clone(),
+            self.seeds.clone(),
+            ClientSettings::default(),
+        )?;
         self.client.replace(Some(client));
         Ok(())
     }

@@ -1,11 +1,12 @@
 //! Reads the data of all nodes directly from the simulated disks and key-value stores.
 //!
-//! The simulator does not ask the nodes, so it need not trust them and can also read the data of stopped nodes. An
-//! [`Inspector`] remembers what it has read, and reads only changes the next time. The result is a [`ClusterView`],
-//! which the invariants check.
+//! The simulator does not ask the nodes, so it need not trust them and can also read the data of
+//! stopped nodes. An [`Inspector`] remembers what it has read, and reads only changes the next
+//! time. The result is a [`ClusterView`], which the invariants check.
 //!
-//! For chunks, only synced data is read, without injected bit flips, because an acknowledgement guarantees durable
-//! replicas. For metadata, unsynced data is read too: an applied log entry is committed, even if this node has not synced it yet.
+//! For chunks, only synced data is read, without injected bit flips, because an acknowledgement
+//! guarantees durable replicas. For metadata, unsynced data is read too: an applied log entry is
+//! committed, even if this node has not synced it yet.
 
 mod metadata_node;
 mod object_tables;
@@ -22,7 +23,9 @@ use dfs_core::checksum::Digest;
 use dfs_core::erasure::CodingStage;
 use dfs_core::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, NodeId, NodeName, Role, StoreId};
 use dfs_core::meta::KnownChunk;
-use dfs_engine::chunk_store::inspect::{self, RecordKey, StoredRecord, VerifiedSums, indexed, segment_path};
+use dfs_engine::chunk_store::inspect::{
+    self, RecordKey, StoredRecord, VerifiedSums, indexed, segment_path,
+};
 use dfs_engine::chunk_store::record::Layout;
 use dfs_engine::disk::Disk;
 use dfs_engine::raft::inspect::{LogPlace, StoredEntry, StoredVote};
@@ -94,7 +97,8 @@ pub struct ClusterView {
     pub storage: BTreeMap<NodeId, StorageNodeView>,
     /// The metadata state that has applied the most log entries.
     ///
-    /// `None` if every node is behind a state that an earlier inspection saw, which can happen after a power cut.
+    /// `None` if every node is behind a state that an earlier inspection saw, which can happen
+    /// after a power cut.
     pub newest_state: Option<NewestState>,
 }
 
@@ -178,8 +182,10 @@ impl NewestState {
     /// Returns the chunk `index` of a blob, as the metadata service reports it.
     pub fn chunk(&self, blob: BlobNumber, index: ChunkIndex) -> Option<&KnownChunk> {
         // The blob's full id includes a random part. Take it from the blob's first chunk.
-        let lower_bound = ChunkId { blob: BlobId { number: blob, random: 0 }, index: ChunkIndex(0) };
-        let (id, _) = self.chunks.range(lower_bound..).next().filter(|(id, _)| id.blob.number == blob)?;
+        let lower_bound =
+            ChunkId { blob: BlobId { number: blob, random: 0 }, index: ChunkIndex(0) };
+        let (id, _) =
+            self.chunks.range(lower_bound..).next().filter(|(id, _)| id.blob.number == blob)?;
         self.chunks.get(&ChunkId { index, ..*id })
     }
 }
@@ -228,13 +234,20 @@ pub struct ByteLocation {
 /// Locates the middle byte of a chunk's replica, so that a fault can damage it.
 ///
 /// Returns `None` if the disk has no intact replica of the chunk.
-pub fn locate_payload(disk: &SimDisk, blob: BlobNumber, index: ChunkIndex) -> Result<Option<ByteLocation>, Failure> {
-    let records = read_records(&*disk.durable_copy().mount()).map_err(|error| unreadable("a disk", error))?;
+pub fn locate_payload(
+    disk: &SimDisk,
+    blob: BlobNumber,
+    index: ChunkIndex,
+) -> Result<Option<ByteLocation>, Failure> {
+    let records =
+        read_records(&*disk.durable_copy().mount()).map_err(|error| unreadable("a disk", error))?;
     let is_target = |chunk: ChunkId| chunk.blob.number == blob && chunk.index == index;
-    let replicas = records.iter().filter(|record| is_target(record.key.chunk) && record.whole().is_some());
+    let replicas =
+        records.iter().filter(|record| is_target(record.key.chunk) && record.whole().is_some());
     let Some(record) = replicas.max_by_key(|record| record.key.epoch) else { return Ok(None) };
 
-    let payload_start = record.position.offset + u64::from(Layout::of(record.length).payload_offset);
+    let payload_start =
+        record.position.offset + u64::from(Layout::of(record.length).payload_offset);
     let offset = payload_start + u64::from(record.length / 2);
     Ok(Some(ByteLocation { path: segment_path(record.position.segment), offset }))
 }
@@ -256,14 +269,20 @@ impl Inspector {
     }
 
     /// Reads the data of all nodes of a cluster.
-    pub fn inspect(&mut self, nodes: &[InspectedNode], depth: InspectionDepth) -> Result<&ClusterView, Failure> {
+    pub fn inspect(
+        &mut self,
+        nodes: &[InspectedNode],
+        depth: InspectionDepth,
+    ) -> Result<&ClusterView, Failure> {
         if depth == InspectionDepth::Everything {
             *self = Inspector { newest_applied: self.newest_applied, ..Inspector::default() };
         }
 
         for node in nodes {
             match node.name.role {
-                Role::Metadata => metadata_node::read(node, self.view.metadata.entry(node.name.id).or_default())?,
+                Role::Metadata => {
+                    metadata_node::read(node, self.view.metadata.entry(node.name.id).or_default())?
+                }
                 _ => self.read_storage_node(node, depth)?,
             }
         }
@@ -272,13 +291,19 @@ impl Inspector {
         Ok(&self.view)
     }
 
-    fn read_storage_node(&mut self, node: &InspectedNode, depth: InspectionDepth) -> Result<(), Failure> {
+    fn read_storage_node(
+        &mut self,
+        node: &InspectedNode,
+        depth: InspectionDepth,
+    ) -> Result<(), Failure> {
         let view = self.view.storage.entry(node.name.id).or_default();
         self.stores.entry(node.name.id).or_default().read(node, view)?;
 
         let reads_index = node.runs && depth == InspectionDepth::Everything;
         view.indexed = match node.stores.peek(INDEX_STORE) {
-            Some(index) if reads_index => Some(indexed(&*index).map_err(|error| node.unreadable(error))?),
+            Some(index) if reads_index => {
+                Some(indexed(&*index).map_err(|error| node.unreadable(error))?)
+            }
             _ => None,
         };
         Ok(())
@@ -286,11 +311,14 @@ impl Inspector {
 
     /// Decodes the newest metadata state.
     ///
-    /// The other states need no decoding, because the `state-agreement` invariant compares their hashes.
+    /// The other states need no decoding, because the `state-agreement` invariant compares their
+    /// hashes.
     fn read_newest_state(&mut self, nodes: &[InspectedNode]) -> Result<(), Failure> {
         let metadata = &self.view.metadata;
         let newest = metadata.iter().filter_map(|(node, view)| Some((view.applied?, *node))).max();
-        let Some((applied, node)) = newest.filter(|(applied, _)| Some(*applied) >= self.newest_applied) else {
+        let Some((applied, node)) =
+            newest.filter(|(applied, _)| Some(*applied) >= self.newest_applied)
+        else {
             self.view.newest_state = None;
             return Ok(());
         };
@@ -298,22 +326,29 @@ impl Inspector {
 
         let highest_term = metadata.values().filter_map(|view| Some(view.vote?.term)).max();
         let is_complete = metadata.iter().any(|(node, view)| {
-            let is_leader = view.runs && view.was_elected(*node) && view.vote.map(|vote| vote.term) == highest_term;
-            // Require an applied entry from the leader's own term, which shows that all earlier terms' entries are applied too.
-            let has_applied_all =
-                view.applied == view.last() && view.applied.map(|applied| applied.term) == highest_term;
+            let is_leader = view.runs
+                && view.was_elected(*node)
+                && view.vote.map(|vote| vote.term) == highest_term;
+            // Require an applied entry from the leader's own term, which shows that all earlier
+            // terms' entries are applied too.
+            let has_applied_all = view.applied == view.last()
+                && view.applied.map(|applied| applied.term) == highest_term;
             is_leader && has_applied_all && view.applied == Some(applied)
         });
 
         // Reuse the decoded state if no entry was applied since the last inspection.
-        if let Some(state) = self.view.newest_state.as_mut().filter(|state| state.applied == applied) {
+        if let Some(state) =
+            self.view.newest_state.as_mut().filter(|state| state.applied == applied)
+        {
             state.is_complete = is_complete;
             return Ok(());
         }
 
         // Drop the old state first, so that the reader can update its tables without cloning them.
         self.view.newest_state = None;
-        if let Some(node) = nodes.iter().find(|candidate| candidate.name == NodeName::metadata(node)) {
+        if let Some(node) =
+            nodes.iter().find(|candidate| candidate.name == NodeName::metadata(node))
+        {
             let (chunks, tables) = metadata_node::read_state(node, &mut self.tables)?;
             self.view.newest_state = Some(NewestState { applied, chunks, tables, is_complete });
         }

@@ -31,7 +31,14 @@ pub struct Member {
 
 impl Member {
     pub(super) fn new(machine: Machine, identity: Identity, settings: NodeSettings) -> Member {
-        Member { machine, identity, settings, node: None, injected_panics: 0, build: Build::default() }
+        Member {
+            machine,
+            identity,
+            settings,
+            node: None,
+            injected_panics: 0,
+            build: Build::default(),
+        }
     }
 
     /// Returns the same node on an empty machine with another address. See [`Machine::duplicate`].
@@ -83,7 +90,8 @@ impl Member {
         admin: Option<RecoveryAdmin>,
     ) -> Result<(), AnyError> {
         let environment = self.boot();
-        let result = dfs_nodes::recover(&self.settings, environment, source, lost_nodes, None, admin).await;
+        let result =
+            dfs_nodes::recover(&self.settings, environment, source, lost_nodes, None, admin).await;
         self.machine.crash(Crash::Process, || {});
         result??;
         Ok(())
@@ -143,7 +151,11 @@ impl Member {
     }
 
     pub fn destination(&self) -> Destination {
-        Destination { address: self.settings.listen, role: self.settings.role.role(), node: Some(self.settings.node) }
+        Destination {
+            address: self.settings.listen,
+            role: self.settings.role.role(),
+            node: Some(self.settings.node),
+        }
     }
 
     pub fn identity(&self) -> &Identity {

@@ -1,4 +1,5 @@
-//! Operator tasks on a simulated cluster, such as recovering the metadata and retiring storage nodes.
+//! Operator tasks on a simulated cluster, such as recovering the metadata and retiring storage
+//! nodes.
 
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
@@ -38,8 +39,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Destroys the metadata cluster, and checks a recovery of an older state on `survivor`.
 ///
-/// The older state comes from a backup, or from the disk of `survivor`, which is offline during the last changes.
-/// Other users must be idle. `number` must be unique for each call.
+/// The older state comes from a backup, or from the disk of `survivor`, which is offline during the
+/// last changes. Other users must be idle. `number` must be unique for each call.
 pub async fn recover_older_metadata(
     cluster: &mut TestCluster,
     judge: CheckedUser<'_>,
@@ -70,7 +71,9 @@ pub async fn recover_older_metadata(
     judge.shared.tally.checked(METADATA_IS_RECOVERED, 1);
     let deleted_result = client.get(&deleted_name).await.map(|bytes| bytes == content);
     let lost_result = client.get(&lost_name).await.map(drop);
-    if !matches!(deleted_result, Ok(true)) || !matches!(lost_result, Err(ClientError::NotFound { .. })) {
+    if !matches!(deleted_result, Ok(true))
+        || !matches!(lost_result, Err(ClientError::NotFound { .. }))
+    {
         let detail = format!("{deleted_name}: {deleted_result:?}; {lost_name}: {lost_result:?}");
         return Err(Failure::correctness(METADATA_IS_RECOVERED, detail).into());
     }
@@ -82,8 +85,9 @@ pub async fn recover_older_metadata(
 
 /// Rolls all metadata machines back to old disk images, and checks that they stop serving.
 ///
-/// The images lack a newer file. The nodes first run alone until their log is longer than before, and then for `time` with the storage nodes.
-/// Finally, `survivor` recovers a backup that has the file. Other users must be idle. `number` must be unique for each call.
+/// The images lack a newer file. The nodes first run alone until their log is longer than before,
+/// and then for `time` with the storage nodes. Finally, `survivor` recovers a backup that has the
+/// file. Other users must be idle. `number` must be unique for each call.
 pub async fn restore_old_metadata(
     cluster: &mut TestCluster,
     judge: CheckedUser<'_>,
@@ -96,9 +100,11 @@ pub async fn restore_old_metadata(
     let storage: Vec<NodeName> = cluster.cluster.storage.iter().map(Member::name).collect();
     let content = small_content(number);
 
-    // Write a file before taking the images. The old metadata then has the newer file's id reserved, and mistakes its chunk for a failed upload's.
+    // Write a file before taking the images. The old metadata then has the newer file's id
+    // reserved, and mistakes its chunk for a failed upload's.
     let older_file = client.put(&format!("restored/{number}/older"), &content[..]).await?;
-    let images: Vec<_> = cluster.cluster.metadata.iter().map(|node| node.machine().snapshot()).collect();
+    let images: Vec<_> =
+        cluster.cluster.metadata.iter().map(|node| node.machine().snapshot()).collect();
 
     let newer_name = format!("restored/{number}/newer");
     client.put(&newer_name, &content[..]).await?;
@@ -118,7 +124,10 @@ pub async fn restore_old_metadata(
     for directory in 0..FORKED_ENTRIES {
         client
             .tree()
-            .make_directory(FileName::new(format!("forked/{number}/{directory}"))?, older_file.attributes)
+            .make_directory(
+                FileName::new(format!("forked/{number}/{directory}"))?,
+                older_file.attributes,
+            )
             .await?;
     }
 
@@ -142,9 +151,11 @@ pub async fn restore_old_metadata(
     replace_metadata(cluster, judge, survivor, Some(&backup), &stored_chunks).await?;
     match client.get(&newer_name).await.map(|bytes| bytes == content) {
         Ok(true) => Ok(()),
-        read_result => {
-            Err(Failure::correctness(METADATA_IS_RECOVERED, format!("{newer_name}: {read_result:?}")).into())
-        }
+        read_result => Err(Failure::correctness(
+            METADATA_IS_RECOVERED,
+            format!("{newer_name}: {read_result:?}"),
+        )
+        .into()),
     }
 }
 
@@ -156,7 +167,8 @@ fn small_content(number: u64) -> Vec<u8> {
 
 /// Wipes the metadata nodes, and recovers the cluster on `survivor`.
 ///
-/// Without a `backup`, the survivor keeps its disk and recovers from that. `stored_chunks` lists the storage nodes' chunks at the time of the recovered state.
+/// Without a `backup`, the survivor keeps its disk and recovers from that. `stored_chunks` lists
+/// the storage nodes' chunks at the time of the recovered state.
 pub async fn replace_metadata(
     cluster: &mut TestCluster,
     judge: CheckedUser<'_>,
@@ -188,7 +200,11 @@ pub async fn discard_unknown_chunks(judge: CheckedUser<'_>) -> Verdict {
 }
 
 /// Returns a backup as a file that a recovery on `node` can read.
-pub fn backup_file(cluster: &TestCluster, node: NodeName, backup: &[u8]) -> Result<RecoverySource, AnyError> {
+pub fn backup_file(
+    cluster: &TestCluster,
+    node: NodeName,
+    backup: &[u8],
+) -> Result<RecoverySource, AnyError> {
     let file = cluster.machine(node)?.disk().durable_copy().mount().open("backup", true)?;
     file.write_at(0, &[IoSlice::new(backup)])?;
     Ok(RecoverySource::Backup(file))
@@ -230,14 +246,20 @@ pub async fn until_drained(judge: CheckedUser<'_>, node: NodeName) -> Verdict {
         }
 
         if start.elapsed() > DRAIN_TIMEOUT {
-            return Err(Failure::liveness(DRAINS_END, format!("{node} still has {progress:?}")).into());
+            return Err(
+                Failure::liveness(DRAINS_END, format!("{node} still has {progress:?}")).into()
+            );
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Waits for a storage node to drain, and replaces it with an empty node of the same id.
-pub async fn replace_drained(cluster: &mut TestCluster, judge: CheckedUser<'_>, node: NodeName) -> Verdict {
+pub async fn replace_drained(
+    cluster: &mut TestCluster,
+    judge: CheckedUser<'_>,
+    node: NodeName,
+) -> Verdict {
     until_drained(judge, node).await?;
 
     cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
@@ -258,9 +280,13 @@ pub async fn replace_during_upload(
     number: u64,
 ) -> Verdict {
     let chunk_bytes = u64::from(CHUNK_BYTES);
-    let upload =
-        HeldUpload::begin(judge, FileName::new(format!("held/{number}"))?, 7 * chunk_bytes / 2, 5 * chunk_bytes)
-            .await?;
+    let upload = HeldUpload::begin(
+        judge,
+        FileName::new(format!("held/{number}"))?,
+        7 * chunk_bytes / 2,
+        5 * chunk_bytes,
+    )
+    .await?;
 
     for node in nodes {
         match judge.user.client().admin().set_node_mode(node.id, NodeMode::Draining).await {
@@ -274,7 +300,12 @@ pub async fn replace_during_upload(
 }
 
 /// Moves a storage node's host to another zone, which restarts all nodes on that host.
-pub async fn move_to_zone(cluster: &mut TestCluster, judge: CheckedUser<'_>, node: NodeName, zone: u64) -> Verdict {
+pub async fn move_to_zone(
+    cluster: &mut TestCluster,
+    judge: CheckedUser<'_>,
+    node: NodeName,
+    zone: u64,
+) -> Verdict {
     let nodes = cluster.cluster.neighbours(node)?;
     for node in &nodes {
         cluster.inject(Fault::new(FaultKind::Stop, *node)).await?;
@@ -309,13 +340,19 @@ pub async fn until_balanced(judge: CheckedUser<'_>) -> Verdict {
 /// Rotates the cluster's certificate issuer after `pause`. Does nothing if that is `None`.
 ///
 /// Faults may interrupt the rotation at any step.
-pub async fn rotate_issuer(judge: CheckedUser<'_>, root: Rc<Authority>, pause: Option<Duration>) -> Verdict {
+pub async fn rotate_issuer(
+    judge: CheckedUser<'_>,
+    root: Rc<Authority>,
+    pause: Option<Duration>,
+) -> Verdict {
     let Some(pause) = pause else { return Ok(()) };
     sleep(pause).await;
 
-    // The default history is correct here: random runs with a root authority never recover their metadata.
+    // The default history is correct here: random runs with a root authority never recover their
+    // metadata.
     let issuer = root.new_issuer(judge.user.world(), Default::default())?;
-    let result = judge.user.process().run(Box::pin(judge.user.client().joining().rotate(&issuer))).await;
+    let result =
+        judge.user.process().run(Box::pin(judge.user.client().joining().rotate(&issuer))).await;
 
     judge.shared.trace.record("operator", format_args!("rotated the issuer: {result:?}"));
     judge.shared.tally.fault("rotate-issuer");

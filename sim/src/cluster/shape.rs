@@ -16,7 +16,8 @@ pub struct ClusterShape {
     pub gateways: u64,
     /// Minimum number of log entries between two snapshots of a metadata node.
     pub snapshot_entries: u64,
-    /// True if the authority is a root, so that the cluster can get an issuer and renew certificates.
+    /// True if the authority is a root, so that the cluster can get an issuer and renew
+    /// certificates.
     pub has_root: bool,
     /// The prefix of the cluster's machine names. Each cluster of a run needs its own.
     pub site: &'static str,

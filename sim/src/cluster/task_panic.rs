@@ -30,7 +30,11 @@ const NODE_TASKS: &[TaskGroup] = {
     const METADATA: Option<Role> = Some(Role::Metadata);
     const STORAGE: Option<Role> = Some(Role::Storage);
 
-    const fn group(role: Option<Role>, reaction: Reaction, tasks: &'static [TaskName]) -> TaskGroup {
+    const fn group(
+        role: Option<Role>,
+        reaction: Reaction,
+        tasks: &'static [TaskName],
+    ) -> TaskGroup {
         TaskGroup { role, reaction, tasks }
     }
 
@@ -39,7 +43,11 @@ const NODE_TASKS: &[TaskGroup] = {
         group(ALL, RestartsTask, &[CertificateExpiry]),
         group(ALL, RestartsActor("ListenerActor"), &[Listener]),
         group(ALL, RestartsActor("RenewalActor"), &[CertificateRenewal]),
-        group(METADATA, Exits, &[RaftLibrary, RaftLog, RaftApply, RaftState, RaftElections, RaftAppends, RaftMembers]),
+        group(
+            METADATA,
+            Exits,
+            &[RaftLibrary, RaftLog, RaftApply, RaftState, RaftElections, RaftAppends, RaftMembers],
+        ),
         group(
             METADATA,
             RestartsActor("RaftActor"),
@@ -66,7 +74,8 @@ const NODE_TASKS: &[TaskGroup] = {
 
 /// Returns the background tasks of a simulated node with this role.
 pub fn tasks_of(role: Role) -> Vec<TaskName> {
-    let groups = NODE_TASKS.iter().filter(|group| group.role.is_none_or(|group_role| group_role == role));
+    let groups =
+        NODE_TASKS.iter().filter(|group| group.role.is_none_or(|group_role| group_role == role));
     groups.flat_map(|group| group.tasks).copied().collect()
 }
 

@@ -1,7 +1,7 @@
 //! A simulated cluster with fault injection.
 //!
-//! A failure is excused if an injected fault explains it: for example, a node may exit because its disk failed. Any
-//! other failure ends the run.
+//! A failure is excused if an injected fault explains it: for example, a node may exit because its
+//! disk failed. Any other failure ends the run.
 
 mod damage;
 mod honest_status;
@@ -73,7 +73,8 @@ const NEARLY_FULL_BYTES: u64 = 48 * 1024 * 1024;
 /// How many reads fail on a disk with [`FaultKind::FailingReads`], in parts per million.
 const FAILING_READS_PPM: u32 = 20_000;
 
-/// How many reads return too few bytes on a disk with [`FaultKind::ShortReads`], in parts per million.
+/// How many reads return too few bytes on a disk with [`FaultKind::ShortReads`], in parts per
+/// million.
 const SHORT_READS_PPM: u32 = 300_000;
 
 /// Maximum number of bits that one [`FaultKind::Rot`] flips.
@@ -203,12 +204,22 @@ impl TestCluster {
                 }
             }
             FaultKind::Stop => self.stop(node).await?,
-            FaultKind::Pause | FaultKind::NarrowLink | FaultKind::Starved => self.slow_down(fault)?,
-            FaultKind::Isolate | FaultKind::CutOff | FaultKind::Unplug | FaultKind::Mute | FaultKind::LostReplies => {
+            FaultKind::Pause | FaultKind::NarrowLink | FaultKind::Starved => {
+                self.slow_down(fault)?
+            }
+            FaultKind::Isolate
+            | FaultKind::CutOff
+            | FaultKind::Unplug
+            | FaultKind::Mute
+            | FaultKind::LostReplies => {
                 self.disconnect(&fault)?;
             }
-            FaultKind::SlowLink => self.network.set_links_of(self.machine(node)?.address(), Some(Link::slow())),
-            FaultKind::BadLink => self.network.set_links_of(self.machine(node)?.address(), Some(Link::bad())),
+            FaultKind::SlowLink => {
+                self.network.set_links_of(self.machine(node)?.address(), Some(Link::slow()))
+            }
+            FaultKind::BadLink => {
+                self.network.set_links_of(self.machine(node)?.address(), Some(Link::bad()))
+            }
             FaultKind::SlowDisk => self.machine(node)?.set_work_delays(WorkDelays::slow()),
             FaultKind::StallingDisk => self.machine(node)?.set_work_delays(WorkDelays::stalling()),
             FaultKind::SlowSync => {
@@ -216,7 +227,8 @@ impl TestCluster {
                 self.machine(node)?.disk().set_sync_time(time);
             }
             FaultKind::HungSync => self.machine(node)?.disk().hang_syncs(true),
-            // Leave a metadata node a little free space, because it exits when its disk is completely full.
+            // Leave a metadata node a little free space, because it exits when its disk is
+            // completely full.
             FaultKind::FullDisk if node.role == Role::Metadata => {
                 self.machine(node)?.disk().leave_free(NEARLY_FULL_BYTES)
             }
@@ -258,7 +270,9 @@ impl TestCluster {
     /// # Errors
     /// A node does not start again.
     pub async fn undo(&mut self, fault: Fault) -> Verdict {
-        let Some(index) = self.faults.iter().position(|active_fault| *active_fault == fault) else { return Ok(()) };
+        let Some(index) = self.faults.iter().position(|active_fault| *active_fault == fault) else {
+            return Ok(());
+        };
         self.faults.remove(index);
         self.trace.record("mend", format_args!("{fault}"));
 
@@ -279,11 +293,19 @@ impl TestCluster {
                 }
             }
             FaultKind::Cloned => self.remove_clone(node),
-            FaultKind::Isolate | FaultKind::CutOff | FaultKind::Unplug | FaultKind::Mute | FaultKind::LostReplies => {
+            FaultKind::Isolate
+            | FaultKind::CutOff
+            | FaultKind::Unplug
+            | FaultKind::Mute
+            | FaultKind::LostReplies => {
                 self.reconnect()?;
             }
-            FaultKind::SlowLink | FaultKind::BadLink => self.network.set_links_of(machine.address(), None),
-            FaultKind::SlowDisk | FaultKind::StallingDisk => machine.set_work_delays(WorkDelays::default()),
+            FaultKind::SlowLink | FaultKind::BadLink => {
+                self.network.set_links_of(machine.address(), None)
+            }
+            FaultKind::SlowDisk | FaultKind::StallingDisk => {
+                machine.set_work_delays(WorkDelays::default())
+            }
             FaultKind::SlowSync => machine.disk().set_sync_time(Duration::ZERO),
             FaultKind::HungSync => {
                 machine.disk().hang_syncs(self.has_fault(FaultKind::HungSync, node));
@@ -390,7 +412,9 @@ impl TestCluster {
     pub fn check(&self) -> Verdict {
         self.tally.checked(NODES_STAY, 1);
 
-        let is_excused = |member: &Member| self.excused.contains(&member.name()) || member.has_exited_after_panic();
+        let is_excused = |member: &Member| {
+            self.excused.contains(&member.name()) || member.has_exited_after_panic()
+        };
         for member in self.cluster.members().filter(|member| !is_excused(member)) {
             member.check().map_err(|error| Failure::crash(NODES_STAY, error))?;
         }
@@ -402,7 +426,8 @@ impl TestCluster {
     /// Every node must be running and up to date, and every chunk must have all its replicas.
     ///
     /// # Errors
-    /// The wait takes longer than [`SETTLE_TIMEOUT`], or a node exits and no injected fault explains it.
+    /// The wait takes longer than [`SETTLE_TIMEOUT`], or a node exits and no injected fault
+    /// explains it.
     pub async fn until_whole(&self, user: &User) -> Result<Duration, AnyError> {
         let start = Instant::now();
         loop {
@@ -413,7 +438,11 @@ impl TestCluster {
                     return Ok(start.elapsed());
                 }
                 Some(problem) if start.elapsed() > SETTLE_TIMEOUT => {
-                    return Err(Failure::liveness(RECOVERS, format!("after {SETTLE_TIMEOUT:?}: {problem}")).into());
+                    return Err(Failure::liveness(
+                        RECOVERS,
+                        format!("after {SETTLE_TIMEOUT:?}: {problem}"),
+                    )
+                    .into());
                 }
                 Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
@@ -489,9 +518,14 @@ impl TestCluster {
     fn inject_random_panic(&mut self, node: NodeName) -> Verdict {
         let tasks = tasks_of(node.role);
         let task = tasks[self.random.within(0..=tasks.len() as u64 - 1) as usize];
-        let steps = if self.random.chance(HALF_PPM) { 0 } else { self.random.within(1..=STEPS_BEFORE_PANIC_MAX) };
+        let steps = if self.random.chance(HALF_PPM) {
+            0
+        } else {
+            self.random.within(1..=STEPS_BEFORE_PANIC_MAX)
+        };
 
-        // Stay within the supervisor's restart budget, so that a node that exhausts it always indicates a bug.
+        // Stay within the supervisor's restart budget, so that a node that exhausts it always
+        // indicates a bug.
         let member = self.cluster.member_mut(node)?;
         if member.injected_panics() < Intensity::DEFAULT.restarts as u64 {
             self.trace.record("panic", format_args!("{node} {task} after {steps} steps"));
@@ -510,7 +544,8 @@ impl TestCluster {
 
     /// Stops a node gracefully if possible. Fails if that takes longer than [`STOP_WITHIN`].
     async fn stop(&mut self, node: NodeName) -> Verdict {
-        let is_stuck = self.has_fault(FaultKind::Pause, node) || self.has_fault(FaultKind::HungSync, node);
+        let is_stuck =
+            self.has_fault(FaultKind::Pause, node) || self.has_fault(FaultKind::HungSync, node);
         let member = self.cluster.member_mut(node)?;
         if is_stuck {
             // A process cannot stop gracefully while it is paused or its disk hangs.
@@ -520,20 +555,25 @@ impl TestCluster {
 
         self.tally.checked(STOPS, 1);
         let result = timeout(STOP_WITHIN, member.stop()).await;
-        Ok(result.map_err(|_| Failure::liveness(STOPS, format!("{node} did not stop within {STOP_WITHIN:?}")))?)
+        Ok(result.map_err(|_| {
+            Failure::liveness(STOPS, format!("{node} did not stop within {STOP_WITHIN:?}"))
+        })?)
     }
 
     /// Starts a node, unless it is already running or another fault keeps it down.
     async fn start(&mut self, node: NodeName) -> Verdict {
         let keeps_down = |fault: &Fault| match fault.kind {
             FaultKind::Blackout => true,
-            FaultKind::HungSync | FaultKind::FailingSync | FaultKind::FailingReads => fault.node == node,
+            FaultKind::HungSync | FaultKind::FailingSync | FaultKind::FailingReads => {
+                fault.node == node
+            }
             kind => kind.stops_node() && fault.node == node,
         };
-        let is_disk_full = self.has_fault(FaultKind::FullDisk, node) || self.has_fault(FaultKind::FilledDisk, node);
+        let is_disk_full = self.has_fault(FaultKind::FullDisk, node)
+            || self.has_fault(FaultKind::FilledDisk, node);
         // A storage node cannot create its store on a full disk.
-        let lacks_store =
-            node.role == Role::Storage && matches!(owner(&self.machine(node)?.disk().durable()), Ok(None));
+        let lacks_store = node.role == Role::Storage
+            && matches!(owner(&self.machine(node)?.disk().durable()), Ok(None));
         if self.faults.iter().any(keeps_down) || (is_disk_full && lacks_store) {
             return Ok(());
         }
@@ -547,7 +587,9 @@ impl TestCluster {
             self.trace.record("start", format_args!("{node}"));
             self.excused.remove(&node);
             let result = member.start().await;
-            result.map_err(|error| Failure::crash(NODES_STAY, format!("{node} does not start: {error}")))?;
+            result.map_err(|error| {
+                Failure::crash(NODES_STAY, format!("{node} does not start: {error}"))
+            })?;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! An upgrade to a fictional next release, which supports [`FormatLevel::TRIAL`].
 //!
-//! Nodes switch between the old and the new build until all have the new one. Then the operator finalizes the upgrade. Clients keep the old build.
+//! Nodes switch between the old and the new build until all have the new one. Then the operator
+//! finalizes the upgrade. Clients keep the old build.
 
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
@@ -45,8 +46,13 @@ pub struct Upgrade<'u> {
 
 impl<'u> Upgrade<'u> {
     /// Prepares the upgrade of a cluster whose nodes all run the old build.
-    pub async fn start(operator: CheckedUser<'u>, random: Random, mixed_rounds: u64) -> Result<Upgrade<'u>, AnyError> {
-        let request = operator.user.new_key().await?.of(AddUser { name: NOTE_USER.to_owned(), home: None });
+    pub async fn start(
+        operator: CheckedUser<'u>,
+        random: Random,
+        mixed_rounds: u64,
+    ) -> Result<Upgrade<'u>, AnyError> {
+        let request =
+            operator.user.new_key().await?.of(AddUser { name: NOTE_USER.to_owned(), home: None });
         operator.user.ask(&request).await.map_err(|rejection| rejection.error)?;
         Ok(Upgrade { operator, random, mixed_rounds, has_old_builds: true, note: 0 })
     }
@@ -61,8 +67,14 @@ impl<'u> Upgrade<'u> {
         self.mixed_rounds = self.mixed_rounds.saturating_sub(1);
 
         for node in nodes {
-            let is_old = self.has_old_builds && (Some(node) == straggler || self.random.chance(OLD_BUILD_PPM));
-            replace_build(cluster, node, if is_old { LevelRange::default() } else { LevelRange::WITH_TRIAL }).await?;
+            let is_old = self.has_old_builds
+                && (Some(node) == straggler || self.random.chance(OLD_BUILD_PPM));
+            replace_build(
+                cluster,
+                node,
+                if is_old { LevelRange::default() } else { LevelRange::WITH_TRIAL },
+            )
+            .await?;
         }
 
         cluster.until_whole(self.operator.user).await.map(drop)
@@ -74,7 +86,10 @@ impl<'u> Upgrade<'u> {
         sleep(Duration::from_millis(self.random.within(0..=20_000))).await;
 
         let raise_result = admin.raise_level(FormatLevel::TRIAL).await;
-        let change = SettingChange { key: SettingKey::TrialNoteMax, value: self.random.within(1_000..=2_000) };
+        let change = SettingChange {
+            key: SettingKey::TrialNoteMax,
+            value: self.random.within(1_000..=2_000),
+        };
         let change_result = admin.change_settings(vec![change]).await;
 
         self.operator.shared.tally.checked(LEVEL_WAITS, u64::from(self.has_old_builds));
@@ -82,7 +97,9 @@ impl<'u> Upgrade<'u> {
             (Ok(_), _) | (_, Ok(_)) if self.has_old_builds => {
                 fail(LEVEL_WAITS, format!("{raise_result:?}, {change_result:?}"))
             }
-            (Ok(_), Err(ClientError::Refused(refusal @ Refusal::LevelTooLow { .. }))) => fail(LEVEL_IS_KEPT, refusal),
+            (Ok(_), Err(ClientError::Refused(refusal @ Refusal::LevelTooLow { .. }))) => {
+                fail(LEVEL_IS_KEPT, refusal)
+            }
             _ => Ok(()),
         }
     }
@@ -98,13 +115,22 @@ impl<'u> Upgrade<'u> {
         }
 
         // Setting a note needs the trial level, and returns the previous note.
-        let request = user.new_key().await?.of(SetNote { user: NOTE_USER.to_owned(), note: self.note + 1 });
-        let (guarantee, level) = match user.ask(&request).await.map_err(|rejection| rejection.error) {
+        let request =
+            user.new_key().await?.of(SetNote { user: NOTE_USER.to_owned(), note: self.note + 1 });
+        let (guarantee, level) = match user.ask(&request).await.map_err(|rejection| rejection.error)
+        {
             Err(CallError::Refused(Refusal::LevelTooLow { .. })) if self.has_old_builds => {
                 (LEVEL_WAITS, FormatLevel::NEWEST)
             }
-            Ok(old_note) if !self.has_old_builds && old_note == self.note => (LEVEL_IS_KEPT, FormatLevel::TRIAL),
-            other => return fail(LEVEL_IS_KEPT, format!("the note was {}, and setting it gave {other:?}", self.note)),
+            Ok(old_note) if !self.has_old_builds && old_note == self.note => {
+                (LEVEL_IS_KEPT, FormatLevel::TRIAL)
+            }
+            other => {
+                return fail(
+                    LEVEL_IS_KEPT,
+                    format!("the note was {}, and setting it gave {other:?}", self.note),
+                );
+            }
         };
         self.note += u64::from(!self.has_old_builds);
         self.operator.shared.tally.checked(guarantee, 1);
@@ -114,7 +140,10 @@ impl<'u> Upgrade<'u> {
             if let Decision::SettingsChanged { changes, .. } = &event.decision
                 && changes.iter().any(|change| change.key == SettingKey::TrialNoteMax)
             {
-                return fail(LEVEL_WAITS, format!("a client of the old release has received {event:?}"));
+                return fail(
+                    LEVEL_WAITS,
+                    format!("a client of the old release has received {event:?}"),
+                );
             }
         }
 
@@ -122,7 +151,10 @@ impl<'u> Upgrade<'u> {
         for member in cluster.cluster.members() {
             while stored_level(member)? != level {
                 if start.elapsed() > STORED_WITHIN {
-                    return fail(guarantee, format!("the directory of {} does not have level {level}", member.name()));
+                    return fail(
+                        guarantee,
+                        format!("the directory of {} does not have level {level}", member.name()),
+                    );
                 }
                 sleep(Duration::from_secs(1)).await;
             }
@@ -133,7 +165,11 @@ impl<'u> Upgrade<'u> {
 }
 
 /// Restarts a node with a build that supports `levels`, unless it already runs that build.
-pub async fn replace_build(cluster: &mut TestCluster, node: NodeName, levels: LevelRange) -> Verdict {
+pub async fn replace_build(
+    cluster: &mut TestCluster,
+    node: NodeName,
+    levels: LevelRange,
+) -> Verdict {
     if cluster.cluster.member(node)?.build.levels != levels {
         cluster.inject(Fault::new(FaultKind::Stop, node)).await?;
         cluster.cluster.member_mut(node)?.build.levels = levels;
@@ -144,7 +180,11 @@ pub async fn replace_build(cluster: &mut TestCluster, node: NodeName, levels: Le
 
 /// Returns the level that a data directory would have after a power cut.
 fn stored_level(member: &Member) -> Result<FormatLevel, AnyError> {
-    Ok(DirectoryLevel::open(member.machine().disk().durable_copy().mount(), LevelRange::WITH_TRIAL)?.get())
+    Ok(DirectoryLevel::open(
+        member.machine().disk().durable_copy().mount(),
+        LevelRange::WITH_TRIAL,
+    )?
+    .get())
 }
 
 fn fail(guarantee: &'static str, detail: impl ToString) -> Verdict {

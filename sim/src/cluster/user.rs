@@ -26,8 +26,10 @@ use tokio::time::Instant;
 /// For how long [`User::ask`] retries a request.
 const RETRY_TIME: Duration = Duration::from_secs(10);
 
-const PATIENCE: Patience =
-    Patience { silence: Duration::from_millis(METADATA_ATTEMPT_MS), total: Duration::from_millis(METADATA_WORK_MS) };
+const PATIENCE: Patience = Patience {
+    silence: Duration::from_millis(METADATA_ATTEMPT_MS),
+    total: Duration::from_millis(METADATA_WORK_MS),
+};
 
 /// A failed request to the metadata leader.
 #[derive(Debug)]
@@ -52,15 +54,27 @@ pub struct User {
 }
 
 impl User {
-    pub(super) fn start(mut machine: Machine, identity: Identity, seeds: Vec<SocketAddr>) -> Result<User, AnyError> {
+    pub(super) fn start(
+        mut machine: Machine,
+        identity: Identity,
+        seeds: Vec<SocketAddr>,
+    ) -> Result<User, AnyError> {
         let world = machine.boot().world;
-        let client = Client::new(&world, identity.clone(), seeds.clone(), ClientSettings::default())?;
+        let client =
+            Client::new(&world, identity.clone(), seeds.clone(), ClientSettings::default())?;
 
         let listen = machine.socket_address(0);
-        let endpoint =
-            Endpoint::bind(&world, identity.clone(), EndpointSettings { listen, ..EndpointSettings::default() })?;
+        let endpoint = Endpoint::bind(
+            &world,
+            identity.clone(),
+            EndpointSettings { listen, ..EndpointSettings::default() },
+        )?;
         let peers = endpoint.peers();
-        let leader = MetadataLeader::new(endpoint, seeds.iter().copied().map(Into::into).collect(), PATIENCE);
+        let leader = MetadataLeader::new(
+            endpoint,
+            seeds.iter().copied().map(Into::into).collect(),
+            PATIENCE,
+        );
 
         Ok(User { machine, world, client, identity, seeds, peers, leader })
     }
@@ -96,7 +110,8 @@ impl User {
 
     /// Sends any request to the metadata leader, and retries it for [`RETRY_TIME`].
     pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Reply, Rejection> {
-        // `call` invokes this callback from the second failure on. In that case, an earlier attempt may still be in flight.
+        // `call` invokes this callback from the second failure on. In that case, an earlier attempt
+        // may still be in flight.
         let was_retried = AtomicBool::new(false);
         let patience = |_: &CallError| {
             was_retried.store(true, Ordering::Relaxed);
@@ -104,7 +119,8 @@ impl User {
         };
 
         self.process().run(Box::pin(self.leader.call(request, patience))).await.map_err(|error| {
-            // Only trust refusals from the state machine. With any other refusal, an earlier leader may have executed an attempt.
+            // Only trust refusals from the state machine. With any other refusal, an earlier leader
+            // may have executed an attempt.
             let is_refused = matches!(
                 error,
                 CallError::Refused(
@@ -129,12 +145,20 @@ impl User {
     }
 
     /// Sends a request to one specific node, with a timeout of one second.
-    pub async fn call<R: Request>(&self, member: &Member, request: &R) -> Result<R::Reply, CallError> {
+    pub async fn call<R: Request>(
+        &self,
+        member: &Member,
+        request: &R,
+    ) -> Result<R::Reply, CallError> {
         self.call_at(&member.destination(), request).await
     }
 
     /// Sends a request to the node at an address, with a timeout of one second.
-    pub async fn call_at<R: Request>(&self, destination: &Destination, request: &R) -> Result<R::Reply, CallError> {
+    pub async fn call_at<R: Request>(
+        &self,
+        destination: &Destination,
+        request: &R,
+    ) -> Result<R::Reply, CallError> {
         let deadline = Instant::now() + Duration::from_secs(1);
         self.peers.call(destination, ConnectionClass::Control, request, deadline).await
     }
@@ -147,7 +171,8 @@ impl User {
     ) -> Result<A, CallError> {
         let deadline = Instant::now() + Duration::from_secs(1);
         let answer = async {
-            let mut exchange = self.peers.open(destination, ConnectionClass::Control, request, deadline).await?;
+            let mut exchange =
+                self.peers.open(destination, ConnectionClass::Control, request, deadline).await?;
             exchange.receive_message().await
         };
 

@@ -45,17 +45,22 @@ struct Listing {
 
 impl ListArgs {
     pub(super) fn run(self) -> ExitCode {
-        let scenarios = Scenario::all().into_iter().map(|scenario| (scenario.name(), scenario.description()));
+        let scenarios =
+            Scenario::all().into_iter().map(|scenario| (scenario.name(), scenario.description()));
         let scenarios: Vec<Entry> = scenarios.collect();
 
         if self.json {
             let sorted = |entries: &[Entry]| entries.iter().copied().collect();
-            let listing =
-                Listing { scenarios: sorted(&scenarios), faults: sorted(&faults()), invariants: sorted(&invariants()) };
+            let listing = Listing {
+                scenarios: sorted(&scenarios),
+                faults: sorted(&faults()),
+                invariants: sorted(&invariants()),
+            };
             let line = serde_json::to_string(&listing).expect("a listing is made of text");
             print(format_args!("{line}\n"));
         } else {
-            let sections = [("scenarios", scenarios), ("faults", faults()), ("invariants", invariants())];
+            let sections =
+                [("scenarios", scenarios), ("faults", faults()), ("invariants", invariants())];
             let tables: Vec<String> = sections
                 .into_iter()
                 .filter(|(_, entries)| !entries.is_empty())

@@ -38,7 +38,8 @@ pub(super) struct RunOptions {
     /// Real time after which the run is aborted
     #[arg(long, value_name = "T", value_parser = duration::parse, default_value = "10m")]
     pub(super) wall_limit: Duration,
-    /// Write log lines that match FILTER to standard error, for example `info` or `dfs_actors=debug`
+    /// Write log lines that match FILTER to standard error, for example `info` or
+    /// `dfs_actors=debug`
     #[arg(long, value_name = "FILTER")]
     pub(super) log: Option<String>,
 }
@@ -90,7 +91,8 @@ pub(super) fn exit_code(summary: &RunSummary) -> ExitCode {
     let Some(failure) = &summary.failure else { return ExitCode::SUCCESS };
 
     let kinds = [FailureKind::Correctness, FailureKind::Liveness, FailureKind::Crash];
-    let kind = kinds.into_iter().find(|kind| kind.word() == failure.kind).unwrap_or(FailureKind::Crash);
+    let kind =
+        kinds.into_iter().find(|kind| kind.word() == failure.kind).unwrap_or(FailureKind::Crash);
     ExitCode::from(kind.exit_code())
 }
 
@@ -98,7 +100,11 @@ pub(super) fn exit_code(summary: &RunSummary) -> ExitCode {
 pub(super) fn print_failure(summary: &RunSummary, report: &RunReport<Verdict>) {
     let Some(failure) = &summary.failure else { return };
 
-    let lines = report.trace.as_ref().map(|trace| trace.last_lines(LAST_LINES).concat()).unwrap_or_default();
+    let lines = report
+        .trace
+        .as_ref()
+        .map(|trace| trace.last_lines(LAST_LINES).concat())
+        .unwrap_or_default();
     if !lines.is_empty() {
         print_error(format_args!("\nlast lines of the trace:\n{lines}"));
     }
@@ -153,12 +159,14 @@ pub(super) fn clear_line() {
 /// Starts writing log lines to the trace and, if there is a filter, to standard error.
 fn start_logging(filter: Option<&str>, level: LevelFilter) {
     let stderr_layer = filter.map(|filter| {
-        let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_timer(VirtualTime);
+        let layer =
+            tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_timer(VirtualTime);
         layer.with_filter(EnvFilter::new(filter))
     });
 
     // Ignore the error, which only means that the process is already logging.
-    let _ = tracing_subscriber::registry().with(LogLayer::layer(level)).with(stderr_layer).try_init();
+    let _ =
+        tracing_subscriber::registry().with(LogLayer::layer(level)).with(stderr_layer).try_init();
 }
 
 /// Adds the virtual time to log lines.

@@ -1,6 +1,8 @@
 //! The command `dfs-sim replay`.
 
-use super::prepared_run::{PreparedRun, RunOptions, create_trace_file, exit_code, on_terminal, print_failure};
+use super::prepared_run::{
+    PreparedRun, RunOptions, create_trace_file, exit_code, on_terminal, print_failure,
+};
 use super::{duration, print_error};
 use crate::command::build;
 use crate::scenario::Scenario;
@@ -20,7 +22,9 @@ Examples:
   dfs-sim replay --seed 7 --only 12:3                    events of one chunk
   dfs-sim replay --seed 7 --packets --trace all.trace
 
-Each line shows the virtual time in seconds, the node, the actor or kind of event, and a text. Log lines of the nodes are included. The result of the run is printed to standard error.";
+Each line shows the virtual time in seconds, the node, the actor or kind of event, and a text. Log \
+                        lines of the nodes are included. The result of the run is printed to \
+                        standard error.";
 
 /// Run one seed again and show its events
 #[derive(Args, Debug)]
@@ -65,7 +69,8 @@ impl ReplayArgs {
             && build != build::version()
         {
             print_error(format_args!(
-                "warning: the seed failed on build {build}, and this is {}; it may behave differently\n",
+                "warning: the seed failed on build {build}, and this is {}; it may behave \
+                 differently\n",
                 build::version()
             ));
         }
@@ -82,7 +87,11 @@ impl ReplayArgs {
             seed: self.seed,
             options: self.options,
             until: self.until,
-            reader: Some(TraceReader { sink, packets: self.packets, filter: LineFilter::new(&self.only) }),
+            reader: Some(TraceReader {
+                sink,
+                packets: self.packets,
+                filter: LineFilter::new(&self.only),
+            }),
             level: LevelFilter::DEBUG,
             progress: writes_to_file && on_terminal(),
         };

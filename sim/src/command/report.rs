@@ -97,7 +97,9 @@ pub fn failure(report: &RunReport<Verdict>) -> Option<Failure> {
         Err(error @ RunError::VirtualTimeOver(_)) => Some(Failure::liveness("run-ends", error)),
         Err(error @ RunError::WallTimeOver(_)) => Some(Failure::crash(ENDS_IN_REAL_TIME, error)),
         Ok(Err(error)) => Some(Failure::of(error)),
-        Ok(Ok(())) | Err(RunError::Ended(_)) if report.panics.count > 0 => Some(panic_failure(&report.panics)),
+        Ok(Ok(())) | Err(RunError::Ended(_)) if report.panics.count > 0 => {
+            Some(panic_failure(&report.panics))
+        }
         Ok(Ok(())) | Err(RunError::Ended(_)) => None,
     }
 }
@@ -122,13 +124,17 @@ impl RunSummary {
 
         let mut outcomes_by_operation: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
         for ((operation, outcome), count) in operations {
-            outcomes_by_operation.entry((*operation).to_owned()).or_default().insert((*outcome).to_owned(), *count);
+            outcomes_by_operation
+                .entry((*operation).to_owned())
+                .or_default()
+                .insert((*outcome).to_owned(), *count);
         }
 
         let with_owned_keys = |counts: &BTreeMap<&'static str, u64>| {
             counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect()
         };
-        let failure = failure(report).map(|failure| FailureSummary::new(&failure, &spec, build::version()));
+        let failure =
+            failure(report).map(|failure| FailureSummary::new(&failure, &spec, build::version()));
 
         RunSummary {
             build: build::version().to_owned(),
@@ -173,7 +179,8 @@ impl RecoveryTimes {
         let mut times = times.to_vec();
         times.sort_unstable();
 
-        let millis_at = |index: usize| times.get(index).copied().map(whole_milliseconds).unwrap_or_default();
+        let millis_at =
+            |index: usize| times.get(index).copied().map(whole_milliseconds).unwrap_or_default();
         // For an even count, take the lower of the two middle values.
         let median_ms = millis_at(times.len().saturating_sub(1) / 2);
         let max_ms = millis_at(times.len().saturating_sub(1));
@@ -204,16 +211,23 @@ mod tests {
     #[test]
     fn the_replay_command_has_all_arguments() {
         let spec = RunSpec { scenario: "random".to_owned(), seed: 7, hours: None };
-        assert_eq!(spec.replay("0.1.0+ab"), "dfs-sim replay --scenario random --seed 7 --build 0.1.0+ab");
+        assert_eq!(
+            spec.replay("0.1.0+ab"),
+            "dfs-sim replay --scenario random --seed 7 --build 0.1.0+ab"
+        );
 
         let spec = RunSpec { hours: Some(2.5), ..spec };
-        assert_eq!(spec.replay("0.1.0"), "dfs-sim replay --scenario random --seed 7 --hours 2.5 --build 0.1.0");
+        assert_eq!(
+            spec.replay("0.1.0"),
+            "dfs-sim replay --scenario random --seed 7 --hours 2.5 --build 0.1.0"
+        );
     }
 
     #[test]
     fn recovery_times_have_a_median_and_a_maximum() {
-        let seconds =
-            |times: &[u64]| RecoveryTimes::new(&times.iter().map(|&s| Duration::from_secs(s)).collect::<Vec<_>>());
+        let seconds = |times: &[u64]| {
+            RecoveryTimes::new(&times.iter().map(|&s| Duration::from_secs(s)).collect::<Vec<_>>())
+        };
         assert_eq!(seconds(&[3, 1, 9]), RecoveryTimes { count: 3, median_ms: 3000, max_ms: 9000 });
         assert_eq!(seconds(&[3, 1]), RecoveryTimes { count: 2, median_ms: 1000, max_ms: 3000 });
         assert_eq!(seconds(&[]), RecoveryTimes { count: 0, median_ms: 0, max_ms: 0 });

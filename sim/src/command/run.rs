@@ -1,6 +1,8 @@
 //! The command `dfs-sim run`.
 
-use super::prepared_run::{PreparedRun, RunOptions, create_trace_file, exit_code, on_terminal, print_failure};
+use super::prepared_run::{
+    PreparedRun, RunOptions, create_trace_file, exit_code, on_terminal, print_failure,
+};
 use super::{print, print_error};
 use crate::check::verdict::Verdict;
 use crate::command::report::RunSummary;
@@ -21,7 +23,9 @@ Examples:
   dfs-sim run --seed 7 --hours 2
   dfs-sim run --seed 7 --json
 
-If the run fails, its trace is written to the file of --trace, or else to dfs-sim-<SCENARIO>-<SEED>.trace in the current directory. It does not include packets.";
+If the run fails, its trace is written to the file of --trace, or else to \
+                        dfs-sim-<SCENARIO>-<SEED>.trace in the current directory. It does not \
+                        include packets.";
 
 /// Run one seed and check all guarantees
 #[derive(Args, Debug)]
@@ -57,9 +61,11 @@ impl RunArgs {
 
     pub(super) fn run(self, seed_thread: fn(u64)) -> ExitCode {
         let reader = match create_trace_file(self.trace.as_deref()) {
-            Ok(file) => {
-                file.map(|file| TraceReader { sink: Box::new(file), packets: false, filter: LineFilter::default() })
-            }
+            Ok(file) => file.map(|file| TraceReader {
+                sink: Box::new(file),
+                packets: false,
+                filter: LineFilter::default(),
+            }),
             Err(code) => return code,
         };
 
@@ -85,9 +91,10 @@ impl RunArgs {
             let path = self.trace.unwrap_or_else(|| default_trace_path(&summary));
             match write_trace(&report, &path) {
                 Ok(()) => print_error(format_args!("  trace    {}\n", path.display())),
-                Err(error) => {
-                    print_error(format_args!("  trace    cannot be written to {}: {error}\n", path.display()))
-                }
+                Err(error) => print_error(format_args!(
+                    "  trace    cannot be written to {}: {error}\n",
+                    path.display()
+                )),
             }
         }
 

@@ -1,9 +1,11 @@
 //! Runs a scenario on a new thread, with virtual time and a world generated from a seed.
 //!
-//! A run repeats exactly only in a process of its own with seeded randomness, because libraries keep process-wide
-//! counters and read the operating system's randomness. The executable provides both.
+//! A run repeats exactly only in a process of its own with seeded randomness, because libraries
+//! keep process-wide counters and read the operating system's randomness. The executable provides
+//! both.
 //!
-//! The calling thread waits and reports progress. It only reads the state of the run, so it cannot change the result.
+//! The calling thread waits and reports progress. It only reads the state of the run, so it cannot
+//! change the result.
 
 use crate::check::verdict::{Counts, Tally};
 use crate::world::network::{NetworkStatistics, SimNetwork};
@@ -119,7 +121,10 @@ fn count_panics() {
                     let mut panics = panics.lock();
                     panics.count += 1;
 
-                    let location = panic.location().map(|location| format!(", at {location}")).unwrap_or_default();
+                    let location = panic
+                        .location()
+                        .map(|location| format!(", at {location}"))
+                        .unwrap_or_default();
                     let cause = panic.payload_as_str().unwrap_or("unknown cause");
                     panics.first.get_or_insert_with(|| format!("{cause}{location}"));
                 }
@@ -132,7 +137,8 @@ fn count_panics() {
 
 /// Runs `scenario` until it returns or exceeds a time limit.
 ///
-/// If the scenario exceeds the real-time limit, its thread keeps running, and the process should exit.
+/// If the scenario exceeds the real-time limit, its thread keeps running, and the process should
+/// exit.
 #[allow(
     clippy::disallowed_methods,
     reason = "the one owner of the simulation's thread, which measures it in real time"
@@ -143,7 +149,16 @@ where
     F: AsyncFnOnce(&mut SimWorld) -> T + Send + 'static,
 {
     count_panics();
-    let RunSettings { seed, world, virtual_time_max, wall_time_max, until, reader, progress, seed_thread } = settings;
+    let RunSettings {
+        seed,
+        world,
+        virtual_time_max,
+        wall_time_max,
+        until,
+        reader,
+        progress,
+        seed_thread,
+    } = settings;
 
     let started_at = std::time::Instant::now();
     let (sender, receiver) = mpsc::channel();
@@ -160,7 +175,10 @@ where
             PANICS.set(Some(thread_panics));
             seed_thread(seed);
 
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_time()
+                .start_paused(true)
+                .build();
             let runtime = runtime.expect("a runtime without sockets needs nothing that could fail");
             let outcome = runtime.block_on(async {
                 let trace = Trace::new(reader);
@@ -176,7 +194,9 @@ where
                     Some(until) if until < virtual_time_max => (until, RunError::Ended(until)),
                     _ => (virtual_time_max, RunError::VirtualTimeOver(virtual_time_max)),
                 };
-                let outcome = tokio::time::timeout(limit, scenario(&mut world)).await.map_err(|_| timeout_error);
+                let outcome = tokio::time::timeout(limit, scenario(&mut world))
+                    .await
+                    .map_err(|_| timeout_error);
                 (outcome, trace.start().elapsed())
             });
 
@@ -212,9 +232,13 @@ where
             .or_else(|| running_world.map(|running_world| running_world.trace.virtual_time()))
             .unwrap_or_default(),
         wall_time: started_at.elapsed(),
-        summary: running_world.map(|running_world| running_world.trace.summary()).unwrap_or_default(),
+        summary: running_world
+            .map(|running_world| running_world.trace.summary())
+            .unwrap_or_default(),
         trace: running_world.map(|running_world| running_world.trace.clone()),
-        network: running_world.map(|running_world| running_world.network.statistics()).unwrap_or_default(),
+        network: running_world
+            .map(|running_world| running_world.network.statistics())
+            .unwrap_or_default(),
         counts: running_world.map(|running_world| running_world.tally.counts()).unwrap_or_default(),
         panics,
     }
@@ -284,8 +308,9 @@ mod tests {
     #[test]
     fn a_run_ends_at_the_given_virtual_time() {
         let until = Duration::from_secs(90);
-        let report =
-            run(RunSettings { until: Some(until), ..settings() }, async |_| std::future::pending::<()>().await);
+        let report = run(RunSettings { until: Some(until), ..settings() }, async |_| {
+            std::future::pending::<()>().await
+        });
 
         assert_eq!((report.outcome, report.virtual_time), (Err(RunError::Ended(until)), until));
     }

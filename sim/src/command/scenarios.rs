@@ -34,12 +34,15 @@ pub(super) struct ScenariosArgs {
 }
 
 fn scenario_name(text: &str) -> Result<&'static str, &'static str> {
-    ScriptedScenario::named(text).map(|scripted| scripted.name()).ok_or("there is no such scenario; see `dfs-sim list`")
+    ScriptedScenario::named(text)
+        .map(|scripted| scripted.name())
+        .ok_or("there is no such scenario; see `dfs-sim list`")
 }
 
 impl ScenariosArgs {
     pub(super) fn run(self) -> ExitCode {
-        let mut names: Vec<&str> = ScriptedScenario::all().iter().map(ScriptedScenario::name).collect();
+        let mut names: Vec<&str> =
+            ScriptedScenario::all().iter().map(ScriptedScenario::name).collect();
         names.retain(|name| !self.skip.contains(name));
         let total = names.len();
 
@@ -73,10 +76,14 @@ impl ScenariosArgs {
         let limit = format!("{}s", self.wall_limit.as_secs());
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
 
-        let output = Command::new(program).args(["run", name, "--seed", &seed, "--wall-limit", &limit]).output();
+        let output = Command::new(program)
+            .args(["run", name, "--seed", &seed, "--wall-limit", &limit])
+            .output();
         let output = output.map_err(|error| format!("{name}: {error}"))?;
 
-        let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
+        let text = [output.stdout, output.stderr]
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+            .concat();
         if output.status.success() { Ok(()) } else { Err(text) }
     }
 }

@@ -4,7 +4,8 @@ use super::prepared_run::{clear_line, on_terminal};
 use super::{USAGE, duration, print, print_error};
 use crate::command::report::{GroupedNumber, ReadableMillis};
 use crate::command::sweeper::{
-    self, ProcessLauncher, SeedRange, SweepEntry, SweepLog, SweepObserver, SweepSettings, SweepTotal,
+    self, ProcessLauncher, SeedRange, SweepEntry, SweepLog, SweepObserver, SweepSettings,
+    SweepTotal,
 };
 use crate::scenario::Scenario;
 use clap::Args;
@@ -19,10 +20,12 @@ const EXAMPLES: &str = "\
 Examples:
   dfs-sim sweep --seeds 0..500
   dfs-sim sweep --seeds 0..500 --log sweep.jsonl      resume if interrupted
-  dfs-sim sweep --minutes 60 --log sweep.jsonl        run for an hour, from seed 0 or the end of the log
+  dfs-sim sweep --minutes 60 --log sweep.jsonl        run for an hour, from seed 0 or the end of \
+                        the log
   dfs-sim sweep --seeds 0..100 --twice 100            run every seed twice
 
-Failed seeds are printed at once and again at the end, with the command that replays them. The log has one line of JSON for each seed.";
+Failed seeds are printed at once and again at the end, with the command that replays them. The log \
+                        has one line of JSON for each seed.";
 
 /// Time between two progress lines when standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
@@ -133,8 +136,11 @@ impl SweepArgs {
                 }
             };
 
-            let mut printer =
-                ProgressPrinter { seed_count: seeds.count(), is_terminal: on_terminal(), printed_at: Duration::ZERO };
+            let mut printer = ProgressPrinter {
+                seed_count: seeds.count(),
+                is_terminal: on_terminal(),
+                printed_at: Duration::ZERO,
+            };
             let total = sweeper::run(&settings, log, &mut printer, stop_signal).await;
             printer.clear();
             total
@@ -164,7 +170,10 @@ impl SweepObserver for ProgressPrinter {
     fn ended(&mut self, entry: &SweepEntry, total: &SweepTotal) {
         if let Some(failure) = &entry.summary.failure {
             self.clear();
-            print_error(format_args!("seed {}: {failure}\n  replay   {}\n", entry.summary.spec.seed, failure.replay));
+            print_error(format_args!(
+                "seed {}: {failure}\n  replay   {}\n",
+                entry.summary.spec.seed, failure.replay
+            ));
         }
         self.tick(total);
     }
@@ -178,7 +187,10 @@ impl SweepObserver for ProgressPrinter {
 
         // On a terminal, overwrite the previous progress line.
         let (prefix, suffix) = if self.is_terminal { ("\r\x1b[K", "") } else { ("", "\n") };
-        let of_total = self.seed_count.map(|count| format!(" of {}", GroupedNumber(count))).unwrap_or_default();
+        let of_total = self
+            .seed_count
+            .map(|count| format!(" of {}", GroupedNumber(count)))
+            .unwrap_or_default();
         print_error(format_args!(
             "{prefix}{}{of_total} seeds, {} failed, {} virtual, {} real{suffix}",
             GroupedNumber(total.seeds),

@@ -1,7 +1,8 @@
 //! Runs many seeds in parallel, each in its own process.
 //!
-//! Results are appended to a log, so that an interrupted sweep can resume. Some seeds run twice: the same seed must
-//! give the same trace. If it does not, [`divergence`] finds the first line that differs. Remaining processes are killed when the sweep ends.
+//! Results are appended to a log, so that an interrupted sweep can resume. Some seeds run twice:
+//! the same seed must give the same trace. If it does not, [`divergence`] finds the first line that
+//! differs. Remaining processes are killed when the sweep ends.
 
 pub mod divergence;
 mod log;
@@ -80,9 +81,12 @@ pub async fn run(
     let mut progress_timer = tokio::time::interval(PROGRESS_INTERVAL);
 
     loop {
-        let has_time_left = settings.duration.is_none_or(|duration| started_at.elapsed() < duration);
+        let has_time_left =
+            settings.duration.is_none_or(|duration| started_at.elapsed() < duration);
         while has_time_left && in_flight.len() < settings.jobs {
-            let Some(seed) = seeds.find(|seed| !log.has(&settings.launch.spec(*seed))) else { break };
+            let Some(seed) = seeds.find(|seed| !log.has(&settings.launch.spec(*seed))) else {
+                break;
+            };
             in_flight.push(run_seed(settings, seed));
         }
         total.wall_time = started_at.elapsed();
@@ -116,13 +120,16 @@ async fn run_seed(settings: &SweepSettings, seed: u64) -> io::Result<Option<Swee
 
     // Do not compare a run that hit the real-time limit: it may stop at another point next time.
     let is_timeout = |guarantee: &str| guarantee == ENDS_IN_REAL_TIME;
-    let has_timed_out = summary.failure.as_ref().is_some_and(|failure| is_timeout(&failure.guarantee));
+    let has_timed_out =
+        summary.failure.as_ref().is_some_and(|failure| is_timeout(&failure.guarantee));
     if has_timed_out || !is_repeated(seed, settings.twice_percent) {
         return Ok(Some(SweepEntry { summary, repetition: None }));
     }
 
     let Some(second_run) = launcher.run(seed).await? else { return Ok(None) };
-    if second_run.trace == summary.trace || second_run.failure.is_some_and(|failure| is_timeout(&failure.guarantee)) {
+    if second_run.trace == summary.trace
+        || second_run.failure.is_some_and(|failure| is_timeout(&failure.guarantee))
+    {
         return Ok(Some(SweepEntry { summary, repetition: Some(SecondRun::Same) }));
     }
 
@@ -134,7 +141,11 @@ async fn run_seed(settings: &SweepSettings, seed: u64) -> io::Result<Option<Swee
 
     let replay = summary.spec.replay(&summary.build);
     summary.held = false;
-    summary.failure =
-        Some(FailureSummary { kind: DETERMINISM.to_owned(), guarantee: REPEATS.to_owned(), detail, replay });
+    summary.failure = Some(FailureSummary {
+        kind: DETERMINISM.to_owned(),
+        guarantee: REPEATS.to_owned(),
+        detail,
+        replay,
+    });
     Ok(Some(SweepEntry { summary, repetition: Some(SecondRun::Differs) }))
 }

@@ -1,9 +1,10 @@
 //! A scenario that tests network calls.
 //!
-//! Nodes call each other while some of them crash and restart. The network loses, duplicates and reorders packets, and is sometimes partitioned.
+//! Nodes call each other while some of them crash and restart. The network loses, duplicates and
+//! reorders packets, and is sometimes partitioned.
 //!
-//! A call must return the right reply or an error, all nodes must reach each other once the network is healthy, and a
-//! crashed node must leave no task behind.
+//! A call must return the right reply or an error, all nodes must reach each other once the network
+//! is healthy, and a crashed node must leave no task behind.
 
 use super::{alive_tasks, check_tasks};
 use crate::check::verdict::{AnyError, Verdict};
@@ -81,7 +82,13 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
                 let node = &mut nodes[victim];
                 node.machine.crash(Crash::Power, || {});
                 tokio::time::sleep(Duration::from_millis(random.within(0..=3000))).await;
-                node.peers = start(node.number, &mut node.machine, &node.identity, &destinations, world.trace())?;
+                node.peers = start(
+                    node.number,
+                    &mut node.machine,
+                    &node.identity,
+                    &destinations,
+                    world.trace(),
+                )?;
             }
         }
 
@@ -115,7 +122,8 @@ fn start_all(world: &mut SimWorld) -> Result<(Vec<Node>, Arc<[Destination]>), An
     let authority_process = authority_machine.boot();
     let authority = Authority::create(&authority_process.world)?;
 
-    let machines: Vec<Machine> = (1..=NODES).map(|number| world.add_machine(&format!("n{number}"))).collect();
+    let machines: Vec<Machine> =
+        (1..=NODES).map(|number| world.add_machine(&format!("n{number}"))).collect();
     let destinations: Arc<[Destination]> = (1..=NODES)
         .zip(&machines)
         .map(|(number, machine)| Destination {
@@ -128,9 +136,13 @@ fn start_all(world: &mut SimWorld) -> Result<(Vec<Node>, Arc<[Destination]>), An
     let mut nodes = Vec::new();
     for (number, mut machine) in (1..=NODES).zip(machines) {
         let now = authority_process.world.wall_clock.now();
-        let credentials = authority.issue(Role::Storage, &number.to_string(), CERTIFICATE_VALIDITY, now)?;
-        let identity =
-            Identity::from_pem(authority.certificate_pem(), &credentials.certificate_pem, &credentials.key_pem)?;
+        let credentials =
+            authority.issue(Role::Storage, &number.to_string(), CERTIFICATE_VALIDITY, now)?;
+        let identity = Identity::from_pem(
+            authority.certificate_pem(),
+            &credentials.certificate_pem,
+            &credentials.key_pem,
+        )?;
         let peers = start(number, &mut machine, &identity, &destinations, world.trace())?;
         nodes.push(Node { number, machine, identity, peers });
     }
@@ -148,10 +160,13 @@ fn start(
     trace: &Trace,
 ) -> Result<Peers, AnyError> {
     let world = machine.boot().world;
-    let settings = EndpointSettings { listen: machine.socket_address(PORT), ..EndpointSettings::default() };
+    let settings =
+        EndpointSettings { listen: machine.socket_address(PORT), ..EndpointSettings::default() };
     let endpoint = Endpoint::bind(&world, identity.clone(), settings)?;
 
-    world.scope.spawn_transient(TaskName::Listener, endpoint.serve(Arc::new(Hasher(world.scope.clone()))));
+    world
+        .scope
+        .spawn_transient(TaskName::Listener, endpoint.serve(Arc::new(Hasher(world.scope.clone()))));
     world.scope.spawn_request(call_forever(
         world.clone(),
         endpoint.peers(),
@@ -163,7 +178,13 @@ fn start(
 }
 
 /// Calls random nodes with random payload until the machine stops.
-async fn call_forever(world: World, peers: Peers, number: u64, destinations: Arc<[Destination]>, trace: Trace) {
+async fn call_forever(
+    world: World,
+    peers: Peers,
+    number: u64,
+    destinations: Arc<[Destination]>,
+    trace: Trace,
+) {
     loop {
         // Derive the destination, the class and the payload from one random number.
         let draw = world.entropy.number();

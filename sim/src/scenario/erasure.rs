@@ -2,7 +2,8 @@
 //!
 //! A run consists of periods of reads and faults, each followed by a random operation.
 //!
-//! A period begins right after a change, so its faults hit groups in every coding stage. The invariants are checked throughout.
+//! A period begins right after a change, so its faults hit groups in every coding stage. The
+//! invariants are checked throughout.
 
 mod files;
 mod operator;
@@ -26,7 +27,8 @@ use tokio::time::{Instant, sleep};
 
 /// Name of the guarantee that conversions to and from erasure coding finish.
 ///
-/// Each group reaches the coding that the settings require, with exactly the right number of replicas.
+/// Each group reaches the coding that the settings require, with exactly the right number of
+/// replicas.
 const SETTLES: &str = "conversions-end";
 /// Name of the guarantee that stripes survive the documented failures without repair.
 const HAS_MARGIN: &str = "stripes-are-spread";
@@ -62,12 +64,17 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let mut random = world.random("erasure");
     let layout = LAYOUTS[random.index(LAYOUTS.len())];
     let metadata_nodes = [1, 3][random.index(2)];
-    world.trace().record("plan", format_args!("{metadata_nodes} metadata nodes, and hosts with {layout:?} disks"));
-    let plan = RunPlan::draw_for(ClusterShape::of(metadata_nodes, layout.iter().sum(), 1), &mut random);
+    world.trace().record(
+        "plan",
+        format_args!("{metadata_nodes} metadata nodes, and hosts with {layout:?} disks"),
+    );
+    let plan =
+        RunPlan::draw_for(ClusterShape::of(metadata_nodes, layout.iter().sum(), 1), &mut random);
 
     let (mut cluster, users) = Cluster::prepare(world, plan.shape)?;
     let mut names = (1..).map(|id| NodeName::storage(NodeId(id)));
-    let hosts: Vec<Vec<NodeName>> = layout.iter().map(|disks| names.by_ref().take(*disks as usize).collect()).collect();
+    let hosts: Vec<Vec<NodeName>> =
+        layout.iter().map(|disks| names.by_ref().take(*disks as usize).collect()).collect();
     for (host, nodes) in hosts.iter().enumerate() {
         for node in nodes {
             cluster.member_mut(*node)?.set_host(host);
@@ -77,13 +84,26 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 
     let backup_interval_ms = random.within(5_000..=30_000);
     let rebalance_min_mib = [0, 256][random.index(2)];
-    let settings =
-        ClusterSettings { backup_interval_ms, rebalance_min_mib, drain_after_errors: 0, ..ClusterSettings::default() };
+    let settings = ClusterSettings {
+        backup_interval_ms,
+        rebalance_min_mib,
+        drain_after_errors: 0,
+        ..ClusterSettings::default()
+    };
     cluster.initialise(0, settings).await?;
 
     let cluster = TestCluster::new(world, cluster, &users);
     let shared = SharedRecords::new(world.tally().clone(), world.trace().clone());
-    let mut run = ErasureRun { cluster, users, shared, hosts, files: Files::default(), plan, random, is_on: false };
+    let mut run = ErasureRun {
+        cluster,
+        users,
+        shared,
+        hosts,
+        files: Files::default(),
+        plan,
+        random,
+        is_on: false,
+    };
 
     run.cluster.until_whole(&run.users[0]).await?;
     Files::create_bucket(run.client()).await?;
@@ -154,7 +174,8 @@ impl ErasureRun {
                 has_destroyed_data |= fault.kind.destroys_data();
                 cluster.inject(fault).await?;
                 if random.chance(600_000) {
-                    watch(cluster, shared, Duration::from_millis(random.within(0..=45_000))).await?;
+                    watch(cluster, shared, Duration::from_millis(random.within(0..=45_000)))
+                        .await?;
                     cluster.recover_all().await?;
                 }
             }
@@ -171,7 +192,8 @@ impl ErasureRun {
 
         cluster.until_whole(&users[0]).await?;
         if has_destroyed_data {
-            // Find and repair all damage now, because the next operation may destroy two more disks.
+            // Find and repair all damage now, because the next operation may destroy two more
+            // disks.
             self.verify(u64::MAX).await?;
             self.watch(Duration::from_secs(10)).await?;
             self.cluster.until_whole(&self.users[0]).await?;
@@ -201,14 +223,19 @@ impl ErasureRun {
     /// Describes a conversion or repair that is still pending. Returns `None` if there is none.
     async fn find_unsettled(&self) -> Result<Option<String>, AnyError> {
         let survey = self.client().admin().survey_coding().await?;
-        let Some(state) = self.cluster.newest_state() else { return Ok(Some("there is no state".to_owned())) };
+        let Some(state) = self.cluster.newest_state() else {
+            return Ok(Some("there is no state".to_owned()));
+        };
 
-        let unconverted_bytes = if self.is_on { survey.waiting_bytes } else { survey.totals.coded_bytes };
+        let unconverted_bytes =
+            if self.is_on { survey.waiting_bytes } else { survey.totals.coded_bytes };
         if unconverted_bytes + survey.totals.building_bytes + survey.totals.leaving_bytes > 0 {
             return Ok(Some(format!("{survey:?}")));
         }
 
-        for record in state.chunks.values().filter(|record| self.files.has_blob(record.chunk.blob.number)) {
+        for record in
+            state.chunks.values().filter(|record| self.files.has_blob(record.chunk.blob.number))
+        {
             if Some(record.holders.len()) != state.copies_wanted(record.chunk) {
                 return Ok(Some(format!(
                     "{} ({:?}) is on {:?}",
@@ -236,7 +263,10 @@ impl ErasureRun {
         let stripes = check_stripes(view, hosts, &|node, key, is_intact| {
             is_intact && Some(node) != excluded_node && is_recorded(node, key.chunk)
         });
-        self.shared.tally.checked(HAS_MARGIN, stripes.map_err(|detail| Failure::correctness(HAS_MARGIN, detail))?);
+        self.shared.tally.checked(
+            HAS_MARGIN,
+            stripes.map_err(|detail| Failure::correctness(HAS_MARGIN, detail))?,
+        );
         Ok(())
     }
 }

@@ -58,7 +58,9 @@ pub(super) async fn play(mode: Failing, world: &mut SimWorld) -> Verdict {
     world.tally().fault("proof");
 
     match mode {
-        Failing::Correctness => Err(Failure::correctness("the proof is right", "it says \"no\"").into()),
+        Failing::Correctness => {
+            Err(Failure::correctness("the proof is right", "it says \"no\"").into())
+        }
         Failing::Liveness => Err(Failure::liveness("the proof is quick", "it is slow").into()),
         Failing::Error => Err("an error of no known kind".into()),
         Failing::Panic => panic!("the proof panics"),

@@ -1,7 +1,8 @@
 //! A scenario without user operations.
 //!
-//! The leader and its term must stay the same, every storage node must stay alive, and no actor may fail. Heartbeats
-//! and keep-alives may only use a limited number of packets, which requires that unused connections close.
+//! The leader and its term must stay the same, every storage node must stay alive, and no actor may
+//! fail. Heartbeats and keep-alives may only use a limited number of packets, which requires that
+//! unused connections close.
 
 use super::alive_tasks;
 use crate::check::verdict::{Failure, Verdict};
@@ -21,12 +22,14 @@ const IDLE: Duration = Duration::from_secs(60 * 60);
 
 /// Maximum number of packets per second in an idle cluster.
 ///
-/// This allows three packets for each of the 20 heartbeats that the leader sends to its followers, and the keep-alives of one connection per storage node.
+/// This allows three packets for each of the 20 heartbeats that the leader sends to its followers,
+/// and the keep-alives of one connection per storage node.
 const PACKETS_PER_SECOND_MAX: u64 = 85;
 
 pub(super) async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
-    let (mut cluster, users) = Cluster::prepare(world, ClusterShape::of(METADATA_NODES, STORAGE_NODES, 1))?;
+    let (mut cluster, users) =
+        Cluster::prepare(world, ClusterShape::of(METADATA_NODES, STORAGE_NODES, 1))?;
     cluster.start().await?;
     cluster.initialise(0, ClusterSettings::default()).await?;
 
@@ -40,14 +43,21 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
 
     let packets = world.network().statistics().sent - packets_before;
     if packets > PACKETS_PER_SECOND_MAX * idle_time.as_secs().max(1) {
-        return Err(Failure::liveness("an idle cluster is quiet", format!("{packets} packets in {idle_time:?}")).into());
+        return Err(Failure::liveness(
+            "an idle cluster is quiet",
+            format!("{packets} packets in {idle_time:?}"),
+        )
+        .into());
     }
 
     let last_status = users[0].client().admin().status().await?;
     world.trace().record("status", format_args!("{}", describe_leader(&last_status)));
     if (last_status.leader, last_status.term) != (first_status.leader, first_status.term) {
-        let change =
-            format!("{} at first, {} at the end", describe_leader(&first_status), describe_leader(&last_status));
+        let change = format!(
+            "{} at first, {} at the end",
+            describe_leader(&first_status),
+            describe_leader(&last_status)
+        );
         return Err(Failure::liveness("an idle cluster keeps its leader", change).into());
     }
 
@@ -73,5 +83,6 @@ async fn wait_until_whole(cluster: &Cluster, user: &User) -> Result<ClusterSumma
 }
 
 fn is_whole(status: &ClusterSummary) -> bool {
-    u64::from(status.metadata_responding) == METADATA_NODES && u64::from(status.storage_alive) == STORAGE_NODES
+    u64::from(status.metadata_responding) == METADATA_NODES
+        && u64::from(status.storage_alive) == STORAGE_NODES
 }

@@ -1,7 +1,8 @@
 //! Scenarios that break determinism on purpose, to test that this is detected.
 //!
-//! Each scenario makes one call that the lints forbid. It writes the result to the trace, which then differs between two processes. A task without
-//! an owner does not change the trace. It is detected because it is still alive at the end.
+//! Each scenario makes one call that the lints forbid. It writes the result to the trace, which
+//! then differs between two processes. A task without an owner does not change the trace. It is
+//! detected because it is still alive at the end.
 
 #![allow(clippy::disallowed_methods, reason = "these scenarios are leaks")]
 
@@ -84,7 +85,9 @@ pub(super) async fn play(leak: Leak, world: &mut SimWorld) -> Verdict {
 /// The call is repeated often enough that two processes never get the same results by chance.
 async fn make_forbidden_call(leak: Leak) -> Result<String, AnyError> {
     Ok(match leak {
-        Leak::WallClock => SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_nanos().to_string(),
+        Leak::WallClock => {
+            SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_nanos().to_string()
+        }
         Leak::MonotonicClock => {
             let durations = (0..20).map(|_| {
                 let started_at = Instant::now();
@@ -136,7 +139,9 @@ async fn make_forbidden_call(leak: Leak) -> Result<String, AnyError> {
             format!("{:?} {:?}", map.keys().collect::<Vec<_>>(), set.iter().collect::<Vec<_>>())
         })?,
         Leak::Socket => {
-            let sockets = (0..8).map(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<Vec<_>, _>>()?;
+            let sockets = (0..8)
+                .map(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)))
+                .collect::<Result<Vec<_>, _>>()?;
             let ports = sockets.iter().map(|socket| Ok(socket.local_addr()?.port()));
             format!("{:?}", ports.collect::<Result<Vec<_>, std::io::Error>>()?)
         }

@@ -2,7 +2,9 @@
 //!
 //! Machines join and leave, and their disks are added, removed and replaced.
 //!
-//! The real commands, service and node processes of `dfs_machine` run on a simulated operating system. The power can fail at any step of a command, which is then repeated. Half of the files have a single replica, so that every disk is needed.
+//! The real commands, service and node processes of `dfs_machine` run on a simulated operating
+//! system. The power can fail at any step of a command, which is then repeated. Half of the files
+//! have a single replica, so that every disk is needed.
 
 mod drive;
 mod host;
@@ -42,10 +44,14 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     cluster.initialise(0, ClusterSettings { replication: 2, ..ClusterSettings::default() }).await?;
 
     let user = &users[0];
-    user.client().joining().set_issuer(&cluster.authority.new_issuer(user.world(), Default::default())?).await?;
+    user.client()
+        .joining()
+        .set_issuer(&cluster.authority.new_issuer(user.world(), Default::default())?)
+        .await?;
 
-    let new_host =
-        |number: usize| Host::new(world.add_machine(&format!("h{number}")), world.random(&format!("h{number}")));
+    let new_host = |number: usize| {
+        Host::new(world.add_machine(&format!("h{number}")), world.random(&format!("h{number}")))
+    };
     let hosts: Vec<Host> = (1..=HOSTS).map(new_host).collect();
     let files = StoredFiles::new(world.tally().clone());
     let operator = Operator::new(world, user, &hosts, &files);

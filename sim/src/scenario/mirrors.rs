@@ -1,7 +1,8 @@
 //! Simulates a mirror between two clusters.
 //!
-//! A run consists of periods of work and faults, each followed by a random operation. A period can end at any point of a mirror round.
-//! A second machine competes with the mirror service: it runs rounds without asking the leader, and abandons them at random.
+//! A run consists of periods of work and faults, each followed by a random operation. A period can
+//! end at any point of a mirror round. A second machine competes with the mirror service: it runs
+//! rounds without asking the leader, and abandons them at random.
 
 pub mod held_snapshots;
 pub mod late_run;
@@ -81,7 +82,8 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let mut random = world.random("mirrors");
 
     // Each site has one or three nodes of each role.
-    let (first, mut first_cluster) = Site::start(world, "a.", [1, 3][random.index(2)], [1, 3][random.index(2)]).await?;
+    let (first, mut first_cluster) =
+        Site::start(world, "a.", [1, 3][random.index(2)], [1, 3][random.index(2)]).await?;
     let (second, mut second_cluster) =
         Site::start(world, "b.", [1, 3][random.index(2)], [1, 3][random.index(2)]).await?;
 
@@ -90,14 +92,20 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         loss_ppm: [0, 10_000][random.index(2)],
         ..Link::slow()
     };
-    let limits =
-        RoundLimits { piece_bytes: 30_000, differences_bytes: [0, 2000, usize::MAX, usize::MAX][random.index(4)] };
-    let pace = MirrorPace { interval: Duration::from_secs(random.within(1..=8)), bytes_per_second_max: None };
+    let limits = RoundLimits {
+        piece_bytes: 30_000,
+        differences_bytes: [0, 2000, usize::MAX, usize::MAX][random.index(4)],
+    };
+    let pace = MirrorPace {
+        interval: Duration::from_secs(random.within(1..=8)),
+        bytes_per_second_max: None,
+    };
     world.trace().record("plan", format_args!("{link:?}, {limits:?}, {pace:?}"));
 
     site::connect(&first, &second, &first_cluster, link);
     let options = TargetOptions { pace, ..TargetOptions::default() };
-    let direction = Direction::add(&first, &second, &mut first_cluster, &mut second_cluster, &options).await?;
+    let direction =
+        Direction::add(&first, &second, &mut first_cluster, &mut second_cluster, &options).await?;
     let mut run = MirrorRun {
         direction,
         clusters: SiteClusters { source: first_cluster, target: second_cluster },
@@ -174,7 +182,11 @@ impl MirrorRun<'_> {
         let Some(checkpoint) = role.base() else { return Ok(()) };
 
         if role.verified.is_some_and(|verdict| verdict.differences > 0) {
-            return Err(Failure::correctness(EQUALS_SOURCE, "a verification has found differences").into());
+            return Err(Failure::correctness(
+                EQUALS_SOURCE,
+                "a verification has found differences",
+            )
+            .into());
         }
 
         let (copy, original) = read_pair(&self.direction, checkpoint.goal.id).await?;
@@ -187,14 +199,24 @@ impl MirrorRun<'_> {
     /// The source must not change meanwhile.
     async fn catch_up(&self) -> Verdict {
         let Direction { source, target, .. } = self.direction;
-        let old_snapshots: Vec<_> = source.snapshots().list().await?.into_iter().map(|info| info.id).collect();
+        let old_snapshots: Vec<_> =
+            source.snapshots().list().await?.into_iter().map(|info| info.id).collect();
         let started_at = Instant::now();
         let tally = &source.shared.tally;
 
         let wait = async {
-            while target.role().await?.base().is_none_or(|checkpoint| old_snapshots.contains(&checkpoint.goal.id)) {
+            while target
+                .role()
+                .await?
+                .base()
+                .is_none_or(|checkpoint| old_snapshots.contains(&checkpoint.goal.id))
+            {
                 if started_at.elapsed() > CATCH_UP_WITHIN {
-                    return Err(Failure::liveness(CATCHES_UP, format!("{:?}", target.mirrors().show().await?)).into());
+                    return Err(Failure::liveness(
+                        CATCHES_UP,
+                        format!("{:?}", target.mirrors().show().await?),
+                    )
+                    .into());
                 }
                 sleep(Duration::from_millis(500)).await;
             }
@@ -209,8 +231,10 @@ impl MirrorRun<'_> {
         tally.checked(CATCHES_UP, 1);
 
         sleep(Duration::from_secs(2)).await;
-        let latest_snapshot = target.snapshots().list().await?.into_iter().find(|info| info.name == LATEST_SNAPSHOT);
-        let copy = Contents::of(target, Some(&latest_snapshot.ok_or("there is no checkpoint")?)).await?;
+        let latest_snapshot =
+            target.snapshots().list().await?.into_iter().find(|info| info.name == LATEST_SNAPSHOT);
+        let copy =
+            Contents::of(target, Some(&latest_snapshot.ok_or("there is no checkpoint")?)).await?;
         Ok(copy.require(&Contents::of(source, None).await?, EQUALS_SOURCE)?)
     }
 
@@ -218,11 +242,16 @@ impl MirrorRun<'_> {
     async fn check_schedules(&mut self) -> Verdict {
         let mut snapshots = self.direction.source.snapshots().list().await?;
         snapshots.extend(self.direction.target.snapshots().list().await?);
-        let current_ids: BTreeSet<_> =
-            snapshots.iter().filter(|info| info.author == SnapshotAuthor::Schedule).map(|info| info.id).collect();
+        let current_ids: BTreeSet<_> = snapshots
+            .iter()
+            .filter(|info| info.author == SnapshotAuthor::Schedule)
+            .map(|info| info.id)
+            .collect();
 
         if !current_ids.is_superset(&self.scheduled) {
-            return Err(Failure::correctness(KEEPS_WRITES, "a snapshot of a schedule is gone").into());
+            return Err(
+                Failure::correctness(KEEPS_WRITES, "a snapshot of a schedule is gone").into()
+            );
         }
         self.scheduled = current_ids;
         Ok(())
@@ -251,12 +280,16 @@ impl MirrorRun<'_> {
 async fn write_once(site: &Site, journal: &RefCell<Vec<String>>, random: &mut Random) {
     let outcome = if random.chance(30_000) {
         let name = format!("journal/{}", random.number());
-        tree::put(site.admin(), &name, name.clone().into()).await.map(|()| journal.borrow_mut().push(name))
+        tree::put(site.admin(), &name, name.clone().into())
+            .await
+            .map(|()| journal.borrow_mut().push(name))
     } else {
         Box::pin(tree::change_at_random(site.admin(), random)).await
     };
 
-    site.shared.tally.operation("mirrored-change", if outcome.is_ok() { "done" } else { "refused" });
+    site.shared
+        .tally
+        .operation("mirrored-change", if outcome.is_ok() { "done" } else { "refused" });
 }
 
 /// Runs the mirror service at the target site. Returns only if the service fails.
@@ -270,20 +303,36 @@ async fn run_round(direction: &Direction<'_>, machine: usize, limits: RoundLimit
     let source = direction.source_client(machine, ClientSettings::default())?;
     let target = direction.target_client(machine)?;
 
-    Box::pin(target.mirrors(FileName::new(ROOT).ok()).run_round(&source, limits, &RoundProgress::default())).await?;
+    Box::pin(target.mirrors(FileName::new(ROOT).ok()).run_round(
+        &source,
+        limits,
+        &RoundProgress::default(),
+    ))
+    .await?;
     Ok(())
 }
 
 /// Reads a snapshot at both sites. Returns the target's copy and the source's original.
-async fn read_pair(direction: &Direction<'_>, id: SnapshotId) -> Result<(Contents, Contents), AnyError> {
+async fn read_pair(
+    direction: &Direction<'_>,
+    id: SnapshotId,
+) -> Result<(Contents, Contents), AnyError> {
     let read = async |site: &Site| {
         let info = site.snapshots().list().await?.into_iter().rfind(|info| info.id == id);
-        let info = info.ok_or_else(|| Failure::correctness(EQUALS_SOURCE, format!("the snapshot {id} is missing")))?;
+        let info = info.ok_or_else(|| {
+            Failure::correctness(EQUALS_SOURCE, format!("the snapshot {id} is missing"))
+        })?;
         let contents = Contents::of(site, Some(&info)).await?;
 
-        // Check that the snapshot still exists, because its directories may look empty while it is being deleted.
-        let still_exists = site.snapshots().list().await?.iter().any(|snapshot| snapshot.number == info.number);
-        if still_exists { Ok::<_, AnyError>(contents) } else { Err("the snapshot was deleted".into()) }
+        // Check that the snapshot still exists, because its directories may look empty while it is
+        // being deleted.
+        let still_exists =
+            site.snapshots().list().await?.iter().any(|snapshot| snapshot.number == info.number);
+        if still_exists {
+            Ok::<_, AnyError>(contents)
+        } else {
+            Err("the snapshot was deleted".into())
+        }
     };
 
     tokio::try_join!(biased; read(direction.target), read(direction.source))
@@ -297,7 +346,13 @@ async fn compare_checkpoints(direction: &Direction<'_>) -> Verdict {
     loop {
         sleep(Duration::from_millis(500)).await;
 
-        let id = direction.target.role().await.ok().and_then(|role| role.base()).map(|checkpoint| checkpoint.goal.id);
+        let id = direction
+            .target
+            .role()
+            .await
+            .ok()
+            .and_then(|role| role.base())
+            .map(|checkpoint| checkpoint.goal.id);
         if let Some(id) = id
             && last_compared_id != Some(id)
             && let Ok((copy, original)) = read_pair(direction, id).await
@@ -320,7 +375,8 @@ async fn inject_faults(
     for _ in 0..random.within(0..=4) {
         sleep(Duration::from_millis(random.within(0..=12_000))).await;
 
-        let cluster = if random.index(2) == 0 { &mut clusters.source } else { &mut clusters.target };
+        let cluster =
+            if random.index(2) == 0 { &mut clusters.source } else { &mut clusters.target };
         if random.chance(300_000) {
             let is_one_way = random.chance(300_000);
             source.shared.trace.record("fault", format_args!("the link between the sites is cut"));

@@ -2,9 +2,9 @@
 //!
 //! The work comes from plain users, tenants, S3 users and mounts.
 //!
-//! A run consists of rounds. After each round all faults are undone, and the cluster must become healthy within a limit
-//! of virtual time: all operations finish, and all missing replicas are made. At the end every file is read, and the history
-//! of all operations must be linearizable.
+//! A run consists of rounds. After each round all faults are undone, and the cluster must become
+//! healthy within a limit of virtual time: all operations finish, and all missing replicas are
+//! made. At the end every file is read, and the history of all operations must be linearizable.
 
 mod user;
 
@@ -79,7 +79,8 @@ const FREES_SPACE_PPM: u32 = 300_000;
 
 /// Maximum time until the space of all deleted files and surplus replicas is free.
 ///
-/// It covers their grace period, a backup, the end of repair orders, and several inventories of each node.
+/// It covers their grace period, a backup, the end of repair orders, and several inventories of
+/// each node.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 
 /// Tenants work slowly, so that they add little to the cost of a run.
@@ -97,7 +98,8 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let mut random = world.random("life");
     let mut plan = RunPlan::draw(&mut random);
-    // Do not combine issuer rotation with recoveries: a recovery can lose a key's record, and fixing that needs the root key.
+    // Do not combine issuer rotation with recoveries: a recovery can lose a key's record, and
+    // fixing that needs the root key.
     plan.shape.has_root = !plan.recovers_metadata && world.random("root").chance(ROTATES_PPM);
     let trace = world.trace().clone();
     trace.record("plan", format_args!("{plan}"));
@@ -112,10 +114,15 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let defaults = ClusterSettings::default();
     let rebalance_min_mib = if plan.moves_copies { 0 } else { defaults.rebalance_min_mib };
     // Disable automatic drains if the operator needs spare nodes, because they could leave too few.
-    let drain_after_errors = if plan.changes_modes || plan.moves_copies { 0 } else { defaults.drain_after_errors };
-    let session_lease_ms = plan.session_lease.map_or(defaults.session_lease_ms, |lease| lease.as_millis() as u64);
+    let drain_after_errors =
+        if plan.changes_modes || plan.moves_copies { 0 } else { defaults.drain_after_errors };
+    let session_lease_ms =
+        plan.session_lease.map_or(defaults.session_lease_ms, |lease| lease.as_millis() as u64);
     cluster
-        .initialise(0, ClusterSettings { rebalance_min_mib, drain_after_errors, session_lease_ms, ..defaults })
+        .initialise(
+            0,
+            ClusterSettings { rebalance_min_mib, drain_after_errors, session_lease_ms, ..defaults },
+        )
         .await?;
 
     let shared = SharedRecords {
@@ -145,24 +152,37 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         switch_windows(judge, DetectionWindows::DEFAULT).await?;
     }
 
-    let machines: Vec<_> =
-        users.iter().zip(1..=plan.shape.users).map(|(user, number)| CheckedUser { number, user, ..judge }).collect();
+    let machines: Vec<_> = users
+        .iter()
+        .zip(1..=plan.shape.users)
+        .map(|(user, number)| CheckedUser { number, user, ..judge })
+        .collect();
     let mut tree = SharedTree::start(&machines, true).await?;
 
     let mut snapshot_random = world.random("snapshots");
-    let snapshot_steps = if snapshot_random.chance(SNAPSHOTS_PPM) { Some(snapshot_random.fork()) } else { None };
+    let snapshot_steps =
+        if snapshot_random.chance(SNAPSHOTS_PPM) { Some(snapshot_random.fork()) } else { None };
     let tenant = &users[users.len() - 1];
     let tenant_name = TENANTS[TENANTS.len() - 1];
     let snapshots_whole_tree = snapshot_steps.is_some() && snapshot_random.chance(SNAPSHOTS_PPM);
-    let mut snapshotter =
-        snapshots_whole_tree.then(|| SnapshotOperator::new(judge, tenant, tenant_name, snapshot_random));
+    let mut snapshotter = snapshots_whole_tree
+        .then(|| SnapshotOperator::new(judge, tenant, tenant_name, snapshot_random));
     let programs = run_programs(&mut tree, world.random("tree"), snapshot_steps, &gate);
 
-    let counters =
-        if plan.session_lease.is_some() { Some(LockedCounters::start(&machines, true).await?) } else { None };
-    let lockers = try_join_all(counters.iter().map(|counters| counters.run(world.random("locks"), &gate)));
+    let counters = if plan.session_lease.is_some() {
+        Some(LockedCounters::start(&machines, true).await?)
+    } else {
+        None
+    };
+    let lockers =
+        try_join_all(counters.iter().map(|counters| counters.run(world.random("locks"), &gate)));
 
-    let tenants = Tenants::start(judge, &users.iter().collect::<Vec<_>>(), &mut world.random("first tenants")).await?;
+    let tenants = Tenants::start(
+        judge,
+        &users.iter().collect::<Vec<_>>(),
+        &mut world.random("first tenants"),
+    )
+    .await?;
     let tenant_work = tenants.run(world.random("tenants"), &gate, TENANT_PACE);
 
     let objects = ObjectUsers::start(judge, &cluster.cluster.gateways).await?;
@@ -177,7 +197,13 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     };
 
     let faults = async {
-        let mut driver = RoundDriver { cluster: &mut cluster, judge, random: &mut random, plan: &plan, gate: &gate };
+        let mut driver = RoundDriver {
+            cluster: &mut cluster,
+            judge,
+            random: &mut random,
+            plan: &plan,
+            gate: &gate,
+        };
         let outcome = driver.run(upgrade, &mut snapshotter, deadline).await;
         gate.is_over.set(true);
         outcome
@@ -210,8 +236,11 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     snapshots::delete_all(&mut cluster, judge).await?;
 
     if random.chance(FREES_SPACE_PPM) {
-        let sleeper =
-            if plan.has_sleeper { Some(Sleeper::fall_asleep(&mut cluster, &users[1], judge).await?) } else { None };
+        let sleeper = if plan.has_sleeper {
+            Some(Sleeper::fall_asleep(&mut cluster, &users[1], judge).await?)
+        } else {
+            None
+        };
         free_space(&mut cluster, judge).await?;
         if let Some(sleeper) = sleeper {
             sleeper.wake().await?;
@@ -227,7 +256,8 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 /// Waits until the space of all deleted files and unfinished uploads is free.
 async fn free_space(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Verdict {
     let client = judge.user.client();
-    let changes = space::SOON.iter().map(|(key, value)| SettingChange { key: *key, value: *value }).collect();
+    let changes =
+        space::SOON.iter().map(|(key, value)| SettingChange { key: *key, value: *value }).collect();
     client.admin().change_settings(changes).await?;
 
     // Restart each storage node to trigger an inventory, which otherwise runs only daily.
@@ -252,7 +282,9 @@ async fn free_space(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Verdic
         }
 
         if started_at.elapsed() > SPACE_TIMEOUT {
-            let detail = format!("{pending_bytes} bytes and {garbage:?} are not free after {SPACE_TIMEOUT:?}");
+            let detail = format!(
+                "{pending_bytes} bytes and {garbage:?} are not free after {SPACE_TIMEOUT:?}"
+            );
             return Err(Failure::liveness(SPACE_RETURNS, detail).into());
         }
     }
@@ -275,7 +307,8 @@ impl RoundDriver<'_> {
         snapshotter: &mut Option<SnapshotOperator<'_>>,
         deadline: Instant,
     ) -> Verdict {
-        // Save the victim's disk before the first fault, so that `OlderDisk` always has a state to restore.
+        // Save the victim's disk before the first fault, so that `OlderDisk` always has a state to
+        // restore.
         self.cluster.snapshot(self.plan.victim)?;
 
         let mut round = 0;
@@ -302,7 +335,8 @@ impl RoundDriver<'_> {
             }
             if self.plan.holds_uploads && self.random.chance(OPERATOR_PPM) {
                 let count = self.random.within(1..=3);
-                let nodes: Vec<NodeName> = (0..count).map(|_| self.plan.storage_node(self.random)).collect();
+                let nodes: Vec<NodeName> =
+                    (0..count).map(|_| self.plan.storage_node(self.random)).collect();
                 operator::replace_during_upload(self.cluster, self.judge, &nodes, round).await?;
             }
             if self.plan.recovers_metadata && self.random.chance(OPERATOR_PPM) {
@@ -343,7 +377,8 @@ impl RoundDriver<'_> {
         } else {
             None
         };
-        let rotation = rotate_issuer(self.judge, self.cluster.cluster.authority.clone(), rotation_delay);
+        let rotation =
+            rotate_issuer(self.judge, self.cluster.cluster.authority.clone(), rotation_delay);
 
         tokio::try_join!(
             inject_faults(self.cluster, self.judge, self.plan.round(self.random)),
@@ -362,7 +397,11 @@ impl RoundDriver<'_> {
         while self.gate.busy.get() > 0 {
             self.cluster.check()?;
             if started_at.elapsed() > OPERATION_TIMEOUT {
-                return Err(Failure::liveness(RECOVERS, "an operation does not end after the faults").into());
+                return Err(Failure::liveness(
+                    RECOVERS,
+                    "an operation does not end after the faults",
+                )
+                .into());
             }
             sleep(Duration::from_millis(100)).await;
         }
@@ -389,9 +428,23 @@ impl RoundDriver<'_> {
         let from_backup = self.plan.shape.metadata == 1 || self.random.chance(500_000);
         let survivor = self.plan.metadata_node(self.random);
         if self.random.chance(300_000) {
-            operator::restore_old_metadata(self.cluster, self.judge, survivor, Duration::ZERO, round).await?;
+            operator::restore_old_metadata(
+                self.cluster,
+                self.judge,
+                survivor,
+                Duration::ZERO,
+                round,
+            )
+            .await?;
         } else {
-            operator::recover_older_metadata(self.cluster, self.judge, survivor, from_backup, round).await?;
+            operator::recover_older_metadata(
+                self.cluster,
+                self.judge,
+                survivor,
+                from_backup,
+                round,
+            )
+            .await?;
         }
 
         if self.random.chance(300_000) {
@@ -406,10 +459,14 @@ impl RoundDriver<'_> {
         let size = self.random.within(0..=2 * u64::from(CHUNK_BYTES));
 
         if self.judge.upload(&name, size, UploadMode::Plain).await?.outcome != Outcome::Done {
-            return Err(Failure::liveness(WORKS_AFTER_FAULTS, format!("{name} cannot be written")).into());
+            return Err(
+                Failure::liveness(WORKS_AFTER_FAULTS, format!("{name} cannot be written")).into()
+            );
         }
         if !matches!(self.judge.read(&name, false).await?.outcome, Outcome::Found(_)) {
-            return Err(Failure::liveness(WORKS_AFTER_FAULTS, format!("{name} cannot be read")).into());
+            return Err(
+                Failure::liveness(WORKS_AFTER_FAULTS, format!("{name} cannot be read")).into()
+            );
         }
 
         self.judge.shared.tally.checked(WORKS_AFTER_FAULTS, 1);
@@ -461,7 +518,9 @@ async fn switch_windows(judge: CheckedUser<'_>, windows: DetectionWindows) -> Ve
     let read_outcome = judge.read_windows().await?;
 
     if write_outcome != Outcome::Done || read_outcome == Outcome::Unknown {
-        return Err(Failure::liveness(WORKS_AFTER_FAULTS, format!("{windows:?} cannot be set")).into());
+        return Err(
+            Failure::liveness(WORKS_AFTER_FAULTS, format!("{windows:?} cannot be set")).into()
+        );
     }
     Ok(())
 }
@@ -477,7 +536,11 @@ struct FaultEvent {
 /// Injects and undoes the faults of a round at their planned times, which count from now.
 ///
 /// Checks the invariants at regular intervals meanwhile.
-async fn inject_faults(cluster: &mut TestCluster, judge: CheckedUser<'_>, schedule: Vec<ScheduledFault>) -> Verdict {
+async fn inject_faults(
+    cluster: &mut TestCluster,
+    judge: CheckedUser<'_>,
+    schedule: Vec<ScheduledFault>,
+) -> Verdict {
     let started_at = Instant::now();
     let mut events = Vec::new();
     for ScheduledFault { begins, ends, fault } in schedule {
@@ -520,7 +583,8 @@ async fn run_programs(
                 tree.snapshot_step(snapshot_random).await?;
             }
 
-            // Usually pause only briefly, so that the next call finds the kernel's cache still valid.
+            // Usually pause only briefly, so that the next call finds the kernel's cache still
+            // valid.
             let pause_ms = if random.chance(800_000) { 20 } else { 8_000 };
             sleep(Duration::from_millis(random.within(0..=pause_ms))).await;
         }

@@ -2,14 +2,18 @@
 //!
 //! The metadata service must refuse each such report as a whole, without changing its state.
 //!
-//! The client library reports only replicas that a storage node has acknowledged. So no other scenario reports too few replicas, a replica outside the chunk's placement, or the epoch of an old placement.
+//! The client library reports only replicas that a storage node has acknowledged. So no other
+//! scenario reports too few replicas, a replica outside the chunk's placement, or the epoch of an
+//! old placement.
 
 use super::alive_tasks;
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::{Cluster, ClusterShape, Member, Shutdown, User};
 use crate::world::SimWorld;
 use dfs_core::checksum::Digest;
-use dfs_core::id::{BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, OperationId, RequestId, UploadNonce};
+use dfs_core::id::{
+    BlobNumber, ChunkIndex, Epoch, GroupIndex, NodeId, OperationId, RequestId, UploadNonce,
+};
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::ClusterSettings;
@@ -17,9 +21,9 @@ use dfs_core::time::FileTime;
 use dfs_core::token::CopyProof;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{
-    AllocateGroup, ChunkReport, Commit, CommitTarget, Committed, CreateBlob, Expect, FileAttributes, FilePath,
-    FileTarget, FinishedUpload, GroupPlacement, GroupReport, RequestKey, ShowTime, StatFile, UploadTarget,
-    UploadedBytes,
+    AllocateGroup, ChunkReport, Commit, CommitTarget, Committed, CreateBlob, Expect,
+    FileAttributes, FilePath, FileTarget, FinishedUpload, GroupPlacement, GroupReport, RequestKey,
+    ShowTime, StatFile, UploadTarget, UploadedBytes,
 };
 use dfs_transport::exchange::CallError;
 
@@ -43,21 +47,33 @@ pub(super) async fn play(world: &mut SimWorld) -> Verdict {
         })
         .await?;
 
-    let client = LyingClient { user, metadata: &cluster.metadata[0], path: FileName::new("a")?.into() };
+    let client =
+        LyingClient { user, metadata: &cluster.metadata[0], path: FileName::new("a")?.into() };
     let (blob, placement) = client.open().await?;
     let nodes: Vec<NodeId> = placement.nodes.iter().map(|node| node.node).collect();
-    let outsider = (1..=STORAGE_NODES).map(NodeId).find(|node| !nodes.contains(node)).ok_or("every node is placed")?;
+    let outsider = (1..=STORAGE_NODES)
+        .map(NodeId)
+        .find(|node| !nodes.contains(node))
+        .ok_or("every node is placed")?;
 
-    client.expect_refusal("replicas that their nodes have not confirmed", blob, Epoch::FIRST, &nodes).await?;
+    client
+        .expect_refusal("replicas that their nodes have not confirmed", blob, Epoch::FIRST, &nodes)
+        .await?;
     client.expect_refusal("one holder", blob, Epoch::FIRST, &nodes[..1]).await?;
     client.expect_refusal("one holder twice", blob, Epoch::FIRST, &[nodes[0], nodes[0]]).await?;
-    client.expect_refusal("a node outside the placement", blob, Epoch::FIRST, &[nodes[0], outsider]).await?;
+    client
+        .expect_refusal("a node outside the placement", blob, Epoch::FIRST, &[nodes[0], outsider])
+        .await?;
     client.expect_refusal("a future epoch", blob, Epoch(2), &nodes).await?;
 
     // Report only nodes that are in both placements, so that the epoch is the only error.
     let new_placement = client.place_again(blob).await?;
-    let common_nodes: Vec<NodeId> =
-        new_placement.nodes.iter().map(|node| node.node).filter(|node| nodes.contains(node)).collect();
+    let common_nodes: Vec<NodeId> = new_placement
+        .nodes
+        .iter()
+        .map(|node| node.node)
+        .filter(|node| nodes.contains(node))
+        .collect();
     client.expect_refusal("an old epoch", blob, Epoch::FIRST, &common_nodes).await?;
 
     cluster.shut_down(users, tasks_before, Shutdown::PowerCut).await
@@ -90,12 +106,24 @@ impl LyingClient<'_> {
     async fn place_again(&self, blob: BlobNumber) -> Result<GroupPlacement, AnyError> {
         let group = GroupIndex(0);
         let epoch = Epoch(2);
-        let allocate = AllocateGroup { blob, nonce: NONCE, group, epoch, excluded: Vec::new(), reports: Vec::new() };
+        let allocate = AllocateGroup {
+            blob,
+            nonce: NONCE,
+            group,
+            epoch,
+            excluded: Vec::new(),
+            reports: Vec::new(),
+        };
         Ok(self.user.call(self.metadata, &allocate).await?)
     }
 
     /// Tries to commit the upload, with forged proofs that `holders` store its only chunk.
-    async fn commit(&self, blob: BlobNumber, epoch: Epoch, holders: &[NodeId]) -> Result<Committed, CallError> {
+    async fn commit(
+        &self,
+        blob: BlobNumber,
+        epoch: Epoch,
+        holders: &[NodeId],
+    ) -> Result<Committed, CallError> {
         let checksum = Digest::of(b"nothing is stored anywhere");
         let proofs = vec![CopyProof::default(); holders.len()];
         let holders = holders.to_vec();
@@ -104,16 +132,34 @@ impl LyingClient<'_> {
 
         let size = LENGTH.into();
         let time = FileTime(0);
-        let upload = Some(UploadedBytes::Open(FinishedUpload { blob, nonce: NONCE, size, reports }));
+        let upload =
+            Some(UploadedBytes::Open(FinishedUpload { blob, nonce: NONCE, size, reports }));
         let target = CommitTarget::Path(self.path.clone(), FileAttributes::from(time).into());
 
         let first_tried = self.user.call(self.metadata, &ShowTime {}).await?;
-        let key = RequestKey { id: RequestId(1), first_tried, time, operation: OperationId(1), session: None };
-        self.user.call(self.metadata, &key.of(Commit { upload, ..Commit::whole(target, Expect::Absent, size) })).await
+        let key = RequestKey {
+            id: RequestId(1),
+            first_tried,
+            time,
+            operation: OperationId(1),
+            session: None,
+        };
+        self.user
+            .call(
+                self.metadata,
+                &key.of(Commit { upload, ..Commit::whole(target, Expect::Absent, size) }),
+            )
+            .await
     }
 
     /// Reports replicas on `holders`, and checks that this is refused and creates no file.
-    async fn expect_refusal(&self, description: &str, blob: BlobNumber, epoch: Epoch, holders: &[NodeId]) -> Verdict {
+    async fn expect_refusal(
+        &self,
+        description: &str,
+        blob: BlobNumber,
+        epoch: Epoch,
+        holders: &[NodeId],
+    ) -> Verdict {
         let fail = |detail: String| Err(Failure::correctness(REPORTS_ARE_CHECKED, detail).into());
 
         match self.commit(blob, epoch, holders).await {
@@ -121,7 +167,11 @@ impl LyingClient<'_> {
             other => return fail(format!("the reply to a report of {description} was {other:?}")),
         }
 
-        match self.user.call(self.metadata, &StatFile { target: FileTarget::Path(self.path.clone()) }).await {
+        match self
+            .user
+            .call(self.metadata, &StatFile { target: FileTarget::Path(self.path.clone()) })
+            .await
+        {
             Err(CallError::Refused(Refusal::NotFound)) => Ok(()),
             other => fail(format!("after a report of {description} the file is {other:?}")),
         }

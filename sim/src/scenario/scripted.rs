@@ -2,9 +2,9 @@
 //!
 //! Each shows one guarantee, or tests one safeguard that random faults seldom trigger.
 //!
-//! A scenario is an async function of a `Stage`. At the end of a scenario all faults are undone, the cluster must become
-//! healthy, and every file and invariant is checked. The numbers in a scenario's description refer to the guarantees in
-//! `docs/GUARANTEES.md`.
+//! A scenario is an async function of a `Stage`. At the end of a scenario all faults are undone,
+//! the cluster must become healthy, and every file and invariant is checked. The numbers in a
+//! scenario's description refer to the guarantees in `docs/GUARANTEES.md`.
 
 mod certificates;
 mod crowds;
@@ -259,7 +259,8 @@ impl ScriptedScenario {
     /// A step fails, or an invariant or guarantee does not hold.
     pub async fn play(&self, world: &mut SimWorld) -> Verdict {
         let tasks_before = alive_tasks();
-        let (mut cluster, users) = Cluster::prepare_knowing(world, self.shape, self.known_metadata)?;
+        let (mut cluster, users) =
+            Cluster::prepare_knowing(world, self.shape, self.known_metadata)?;
         cluster.share_hosts(self.nodes_per_host);
         for member in cluster.members_mut() {
             member.build.levels.newest = self.level;
@@ -269,12 +270,17 @@ impl ScriptedScenario {
         }
 
         let replication = u8::try_from(self.shape.storage.min(3))?;
-        cluster.initialise(0, ClusterSettings { replication, ..ClusterSettings::default() }).await?;
+        cluster
+            .initialise(0, ClusterSettings { replication, ..ClusterSettings::default() })
+            .await?;
 
         let shared = SharedRecords::new(world.tally().clone(), world.trace().clone());
         let shared = SharedRecords { large_chunks_every: self.large_chunks.then_some(1), ..shared };
-        let checked_users: Vec<CheckedUser<'_>> =
-            users.iter().zip(1..).map(|(user, number)| CheckedUser { number, user, shared: &shared }).collect();
+        let checked_users: Vec<CheckedUser<'_>> = users
+            .iter()
+            .zip(1..)
+            .map(|(user, number)| CheckedUser { number, user, shared: &shared })
+            .collect();
         let cluster = TestCluster::new(world, cluster, &users);
         if self.beginning == Beginning::Whole {
             cluster.until_whole(&users[1]).await?;

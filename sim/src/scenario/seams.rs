@@ -1,6 +1,8 @@
 //! A scenario that tests the determinism of the simulator itself.
 //!
-//! Its machines use everything that could differ from run to run: packet loss, workers for blocking calls, power cuts of disks and stores, hash maps, `select!`, and the randomness of the TLS library.
+//! Its machines use everything that could differ from run to run: packet loss, workers for blocking
+//! calls, power cuts of disks and stores, hash maps, `select!`, and the randomness of the TLS
+//! library.
 //!
 //! The trace records all results. Durable data must survive every crash.
 
@@ -33,8 +35,10 @@ enum DurabilityError {
 /// Starts the machines, and then crashes and restarts random ones.
 pub(super) async fn play(world: &mut SimWorld) -> Verdict {
     let mut random = world.random("crashes");
-    let mut machines: Vec<Machine> = (0..MACHINES).map(|number| world.add_machine(&format!("m{number}"))).collect();
-    let addresses: Vec<SocketAddr> = machines.iter().map(|machine| machine.socket_address(PORT)).collect();
+    let mut machines: Vec<Machine> =
+        (0..MACHINES).map(|number| world.add_machine(&format!("m{number}"))).collect();
+    let addresses: Vec<SocketAddr> =
+        machines.iter().map(|machine| machine.socket_address(PORT)).collect();
     let durable_counts: Vec<Arc<AtomicU64>> = (0..MACHINES).map(|_| Arc::default()).collect();
 
     for (machine, durable_count) in machines.iter_mut().zip(&durable_counts) {
@@ -77,7 +81,12 @@ async fn trace_library_randomness(world: &SimWorld) -> Verdict {
 }
 
 /// Boots a machine, checks its durable data, and starts its tasks.
-fn start(world: &SimWorld, machine: &mut Machine, peers: &[SocketAddr], durable_count: &Arc<AtomicU64>) -> Verdict {
+fn start(
+    world: &SimWorld,
+    machine: &mut Machine,
+    peers: &[SocketAddr],
+    durable_count: &Arc<AtomicU64>,
+) -> Verdict {
     let resources = machine.boot();
     let stored_count = check(machine.name(), &resources, durable_count.load(Ordering::Relaxed))?;
     world.trace().record("found", format_args!("{} {stored_count}", machine.name()));
@@ -88,7 +97,11 @@ fn start(world: &SimWorld, machine: &mut Machine, peers: &[SocketAddr], durable_
         peers.to_vec(),
         world.trace().clone(),
     ));
-    resources.world.scope.spawn_request(write(resources.clone(), stored_count, durable_count.clone()));
+    resources.world.scope.spawn_request(write(
+        resources.clone(),
+        stored_count,
+        durable_count.clone(),
+    ));
 
     Ok(())
 }
@@ -110,7 +123,11 @@ fn check(machine: &str, resources: &MachineResources, durable_count: u64) -> Res
     }
 
     if stored_count < durable_count {
-        let error = DurabilityError::Lost { machine: machine.to_owned(), durable: durable_count, found: stored_count };
+        let error = DurabilityError::Lost {
+            machine: machine.to_owned(),
+            durable: durable_count,
+            found: stored_count,
+        };
         return Err(error.into());
     }
     Ok(stored_count)
@@ -167,7 +184,9 @@ async fn chatter(
 
     loop {
         let mut metas = [RecvMeta::default()];
-        let receive = std::future::poll_fn(|cx| socket.poll_recv(cx, &mut [IoSliceMut::new(&mut buffer)], &mut metas));
+        let receive = std::future::poll_fn(|cx| {
+            socket.poll_recv(cx, &mut [IoSliceMut::new(&mut buffer)], &mut metas)
+        });
 
         tokio::select! {
             _ = tick.tick() => {

@@ -1,7 +1,7 @@
 //! The steps from which scripted scenarios are built.
 //!
-//! Each step is a method of [`Stage`] that changes the cluster or checks a requirement. A step that fails ends the
-//! scenario: it records the failure and never returns.
+//! Each step is a method of [`Stage`] that changes the cluster or checks a requirement. A step that
+//! fails ends the scenario: it records the failure and never returns.
 
 mod certificates;
 mod copies;
@@ -72,7 +72,14 @@ impl<'s> Stage<'s> {
     ///
     /// User 2 observes the cluster for the checks, so faults must not affect the replies to user 2.
     pub fn new(cluster: &'s Mutex<TestCluster>, users: &'s [CheckedUser<'s>]) -> Stage<'s> {
-        Stage { cluster, users, user: users[0], time_limit: None, background: Rc::default(), failure: Rc::default() }
+        Stage {
+            cluster,
+            users,
+            user: users[0],
+            time_limit: None,
+            background: Rc::default(),
+            failure: Rc::default(),
+        }
     }
 
     /// Runs a script until it and all its background operations have finished.
@@ -118,17 +125,21 @@ impl<'s> Stage<'s> {
 
     /// Waits until the cluster has fully recovered.
     ///
-    /// All nodes must be alive, all metadata nodes must have applied the same log entries, and no chunk may lack replicas.
+    /// All nodes must be alive, all metadata nodes must have applied the same log entries, and no
+    /// chunk may lack replicas.
     pub async fn until_whole(&self) {
         let user = self.users[1].user;
-        let recovery_time = self.step("the cluster is whole", async { self.cluster().until_whole(user).await }).await;
+        let recovery_time = self
+            .step("the cluster is whole", async { self.cluster().until_whole(user).await })
+            .await;
         self.user.shared.tally.recovery("whole", recovery_time);
     }
 
     /// Checks the invariants on all data, including the storage nodes' indexes.
     pub async fn inspect_everything(&self) {
         let inspect = async {
-            self.cluster().check_invariants(&self.user.shared.oracle, InspectionDepth::Everything)?;
+            self.cluster()
+                .check_invariants(&self.user.shared.oracle, InspectionDepth::Everything)?;
             Ok(())
         };
         self.step("inspect all data", inspect).await;
@@ -147,8 +158,13 @@ impl<'s> Stage<'s> {
 
     /// Implements [`Stage::step`].
     ///
-    /// The step is boxed, so that this function is compiled once per result type, not once per step.
-    async fn run_step<T>(&self, sentence: String, step: LocalBoxFuture<'_, Result<T, AnyError>>) -> T {
+    /// The step is boxed, so that this function is compiled once per result type, not once per
+    /// step.
+    async fn run_step<T>(
+        &self,
+        sentence: String,
+        step: LocalBoxFuture<'_, Result<T, AnyError>>,
+    ) -> T {
         let shared = self.user.shared;
         shared.trace.record("step", format_args!("{sentence}"));
         let start = Instant::now();
@@ -159,7 +175,11 @@ impl<'s> Stage<'s> {
             if let Some(limit) = self.time_limit
                 && elapsed > limit
             {
-                return Err(Failure::liveness(STEPS_SUCCEED, format!("took {elapsed:?}, not {limit:?}")).into());
+                return Err(Failure::liveness(
+                    STEPS_SUCCEED,
+                    format!("took {elapsed:?}, not {limit:?}"),
+                )
+                .into());
             }
 
             self.cluster().check_invariants(&shared.oracle, InspectionDepth::Changes)?;
@@ -206,7 +226,8 @@ async fn eventually<T>(mut probe: impl AsyncFnMut() -> Option<T>) -> Result<T, A
         }
     };
 
-    let timeout_error = |_| Failure::liveness(STEPS_SUCCEED, format!("not within {SETTLE_TIMEOUT:?}")).into();
+    let timeout_error =
+        |_| Failure::liveness(STEPS_SUCCEED, format!("not within {SETTLE_TIMEOUT:?}")).into();
     timeout(SETTLE_TIMEOUT, polling).await.map_err(timeout_error)
 }
 

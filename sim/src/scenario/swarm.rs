@@ -1,7 +1,7 @@
 //! Draws the cluster and the faults of a random run from its seed.
 //!
-//! Each run enables only some kinds of faults, with random weights (swarm testing: Groce et al., ISSTA 2012). With all
-//! kinds at once, the effects of single faults would be hidden.
+//! Each run enables only some kinds of faults, with random weights (swarm testing: Groce et al.,
+//! ISSTA 2012). With all kinds at once, the effects of single faults would be hidden.
 
 use crate::cluster::fault::{Fault, FaultKind};
 use crate::cluster::{ClusterShape, NodeName};
@@ -87,7 +87,8 @@ impl RunPlan {
     /// Draws a plan for a cluster of the given shape, in which only one storage disk may lose data.
     pub fn draw_for(shape: ClusterShape, random: &mut Random) -> RunPlan {
         let plan = RunPlan { shape, nodes_per_host: 1, ..RunPlan::draw(random) };
-        let metadata_victim = if shape.metadata > 1 { Some(plan.metadata_node(random)) } else { None };
+        let metadata_victim =
+            if shape.metadata > 1 { Some(plan.metadata_node(random)) } else { None };
         RunPlan { victim: plan.storage_node(random), metadata_victim, ..plan }
     }
 
@@ -111,14 +112,21 @@ impl RunPlan {
 
         let kinds = draw_fault_kinds(random);
         let victim = NodeName { role: Role::Storage, id: NodeId(random.within(1..=storage)) };
-        let metadata_victim =
-            if metadata > 1 { Some(NodeName::metadata(NodeId(random.within(1..=metadata)))) } else { None };
+        let metadata_victim = if metadata > 1 {
+            Some(NodeName::metadata(NodeId(random.within(1..=metadata))))
+        } else {
+            None
+        };
         let faults_max = random.within(2..=12);
 
-        // Snapshot more often in half of the runs, because most are too short for the production interval.
+        // Snapshot more often in half of the runs, because most are too short for the production
+        // interval.
         let snapshots_often = random.chance(500_000);
-        let snapshot_entries =
-            if snapshots_often { random.within(FREQUENT_SNAPSHOTS) } else { SNAPSHOT_ENTRIES_DEFAULT };
+        let snapshot_entries = if snapshots_often {
+            random.within(FREQUENT_SNAPSHOTS)
+        } else {
+            SNAPSHOT_ENTRIES_DEFAULT
+        };
 
         let changes_settings = random.chance(300_000);
         let keeps_holes = random.chance(200_000);
@@ -143,7 +151,11 @@ impl RunPlan {
             recovers_metadata: random.chance(300_000),
             changes_modes,
             moves_copies: random.chance(400_000),
-            nodes_per_host: if random.chance(400_000) { random.within(2..=3).min(storage - 1) } else { 1 },
+            nodes_per_host: if random.chance(400_000) {
+                random.within(2..=3).min(storage - 1)
+            } else {
+                1
+            },
             holds_uploads: changes_modes && storage > 3 && random.chance(700_000),
             has_sleeper: random.chance(600_000),
             session_lease: draw_session_lease(random),
@@ -176,9 +188,16 @@ impl RunPlan {
 
         // Extend some faults to all other nodes on the same host.
         for ScheduledFault { begins, ends, fault } in schedule.clone() {
-            if self.nodes_per_host > 1 && fault.kind.strikes_hosts() && random.chance(HOST_FAULT_PPM) {
+            if self.nodes_per_host > 1
+                && fault.kind.strikes_hosts()
+                && random.chance(HOST_FAULT_PPM)
+            {
                 for node in self.others_on_host(fault.node) {
-                    schedule.push(ScheduledFault { begins, ends, fault: Fault { node, other: fault.node, ..fault } });
+                    schedule.push(ScheduledFault {
+                        begins,
+                        ends,
+                        fault: Fault { node, other: fault.node, ..fault },
+                    });
                 }
             }
         }
@@ -238,11 +257,17 @@ impl RunPlan {
     /// Returns `kind`, or a milder kind if this cluster might not recover from it.
     fn survivable_kind(&self, kind: FaultKind) -> FaultKind {
         match kind {
-            // Nodes and users are configured with the initial metadata addresses, so one of them must stay valid.
+            // Nodes and users are configured with the initial metadata addresses, so one of them
+            // must stay valid.
             FaultKind::NewAddress if self.metadata_victim.is_none() => FaultKind::Stop,
-            FaultKind::OlderLog | FaultKind::Cloned if self.metadata_victim.is_none() => FaultKind::PowerCut,
-            // A node that loses both its state and its snapshot cannot start until the others have a leader.
-            FaultKind::RottenSnapshot if self.kinds.iter().any(|(kind, _)| *kind == FaultKind::DamagedStores) => {
+            FaultKind::OlderLog | FaultKind::Cloned if self.metadata_victim.is_none() => {
+                FaultKind::PowerCut
+            }
+            // A node that loses both its state and its snapshot cannot start until the others have
+            // a leader.
+            FaultKind::RottenSnapshot
+                if self.kinds.iter().any(|(kind, _)| *kind == FaultKind::DamagedStores) =>
+            {
                 FaultKind::Crash
             }
             kind => kind,
@@ -252,7 +277,9 @@ impl RunPlan {
     /// Draws the node or client that a fault of this kind affects.
     fn draw_target(&self, kind: FaultKind, random: &mut Random) -> NodeName {
         match kind {
-            FaultKind::EmptyDisk if random.chance(500_000) => self.metadata_victim.unwrap_or(self.victim),
+            FaultKind::EmptyDisk if random.chance(500_000) => {
+                self.metadata_victim.unwrap_or(self.victim)
+            }
             kind if kind.destroys_data() => self.victim,
             FaultKind::SlowSync | FaultKind::RottenSnapshot => self.metadata_node(random),
             FaultKind::NewAddress | FaultKind::OlderLog | FaultKind::Cloned => {
@@ -357,16 +384,22 @@ mod tests {
             let mut random = Seed::new(seed).random();
             let plan = RunPlan::draw(&mut random);
 
-            for ScheduledFault { begins, ends, fault } in (0..5).flat_map(|_| plan.round(&mut random)) {
+            for ScheduledFault { begins, ends, fault } in
+                (0..5).flat_map(|_| plan.round(&mut random))
+            {
                 assert!(begins < ends && begins <= ROUND, "{plan}");
                 assert!(fault.other != fault.node, "{plan}");
 
                 let mut victims = vec![Some(plan.victim), plan.metadata_victim];
                 victims.extend(plan.others_on_host(plan.victim).map(Some));
-                assert!(!fault.kind.destroys_data() || victims.contains(&Some(fault.node)), "{plan}");
+                assert!(
+                    !fault.kind.destroys_data() || victims.contains(&Some(fault.node)),
+                    "{plan}"
+                );
 
                 let ClusterShape { metadata, storage, users, .. } = plan.shape;
-                let count = if fault.node.role == Role::Client { users } else { storage.max(metadata) };
+                let count =
+                    if fault.node.role == Role::Client { users } else { storage.max(metadata) };
                 assert!((1..=count).contains(&fault.node.id.0), "{plan}");
 
                 kinds.insert(fault.kind);
@@ -378,12 +411,22 @@ mod tests {
 
     #[test]
     fn half_of_all_runs_take_frequent_snapshots() {
-        let plans: Vec<RunPlan> = (0..200).map(|seed| RunPlan::draw(&mut Seed::new(seed).random())).collect();
-        let frequent_plans = plans.iter().filter(|plan| plan.shape.snapshot_entries != SNAPSHOT_ENTRIES_DEFAULT);
+        let plans: Vec<RunPlan> =
+            (0..200).map(|seed| RunPlan::draw(&mut Seed::new(seed).random())).collect();
+        let frequent_plans =
+            plans.iter().filter(|plan| plan.shape.snapshot_entries != SNAPSHOT_ENTRIES_DEFAULT);
 
         assert!((70..=130).contains(&frequent_plans.clone().count()));
-        assert!(frequent_plans.clone().all(|plan| FREQUENT_SNAPSHOTS.contains(&plan.shape.snapshot_entries)));
-        assert!(frequent_plans.clone().any(|plan| plan.shape.snapshot_entries < FREQUENT_SNAPSHOTS.end() / 4));
+        assert!(
+            frequent_plans
+                .clone()
+                .all(|plan| FREQUENT_SNAPSHOTS.contains(&plan.shape.snapshot_entries))
+        );
+        assert!(
+            frequent_plans
+                .clone()
+                .any(|plan| plan.shape.snapshot_entries < FREQUENT_SNAPSHOTS.end() / 4)
+        );
 
         for plan in &plans {
             let phrase = format!("a snapshot after {} entries", plan.shape.snapshot_entries);

@@ -1,6 +1,7 @@
 //! Operations of simulated users.
 //!
-//! Each operation is recorded in the history and must finish within a time limit. Its result is compared with the oracle, which tracks the writes that the cluster has acknowledged.
+//! Each operation is recorded in the history and must finish within a time limit. Its result is
+//! compared with the oracle, which tracks the writes that the cluster has acknowledged.
 
 mod attack;
 mod composed;
@@ -37,7 +38,8 @@ use tokio::time::{Instant, timeout};
 
 /// Chunk size of most uploads.
 ///
-/// It is small, so that even small files have many chunks. A group of 16 chunks, which are placed together, is then 1 MiB.
+/// It is small, so that even small files have many chunks. A group of 16 chunks, which are placed
+/// together, is then 1 MiB.
 pub const CHUNK_BYTES: u32 = 64 * 1024;
 
 /// Chunk size of uploads with large chunks.
@@ -98,7 +100,8 @@ pub enum UploadMode {
     Plain,
     /// The client does not know the size of the file, as when it reads from a pipe.
     Piped,
-    /// A pipe that is idle for [`PIPE_IDLE`] at this byte offset. The caller limits the time of the upload.
+    /// A pipe that is idle for [`PIPE_IDLE`] at this byte offset. The caller limits the time of the
+    /// upload.
     Idle(u64),
     /// Reading the source fails at this byte offset.
     Failing(u64),
@@ -133,7 +136,10 @@ impl CheckedUser<'_> {
         self.shared.tally.checked(OPERATIONS_END, 1);
 
         timeout(OPERATION_TIMEOUT, self.user.process().run(operation)).await.map_err(|_| {
-            let detail = format!("user {}: {verb} of {name} did not end within {OPERATION_TIMEOUT:?}", self.number);
+            let detail = format!(
+                "user {}: {verb} of {name} did not end within {OPERATION_TIMEOUT:?}",
+                self.number
+            );
             Failure::liveness(OPERATIONS_END, detail).into()
         })
     }
@@ -168,19 +174,32 @@ impl CheckedUser<'_> {
         let message = message.replace('\n', "; ");
         let user = self.number;
         let elapsed = start.elapsed();
-        self.shared.trace.record(verb, format_args!("user-{user} {name}: {message} ({} ms)", elapsed.as_millis()));
+        self.shared.trace.record(
+            verb,
+            format_args!("user-{user} {name}: {message} ({} ms)", elapsed.as_millis()),
+        );
 
         OperationResult { outcome, message }
     }
 
     /// Uploads a new file of `length` bytes.
-    pub async fn upload(&self, name: &FileName, length: u64, mode: UploadMode) -> Result<OperationResult, AnyError> {
+    pub async fn upload(
+        &self,
+        name: &FileName,
+        length: u64,
+        mode: UploadMode,
+    ) -> Result<OperationResult, AnyError> {
         let attempt = self.shared.oracle.begin_upload(name, length);
         self.send("upload", attempt, name, mode, &()).await
     }
 
     /// Uploads a file of `length` bytes that replaces the existing file with this name.
-    pub async fn overwrite(&self, name: &FileName, length: u64, mode: UploadMode) -> Result<OperationResult, AnyError> {
+    pub async fn overwrite(
+        &self,
+        name: &FileName,
+        length: u64,
+        mode: UploadMode,
+    ) -> Result<OperationResult, AnyError> {
         let attempt = self.shared.oracle.begin_overwrite(name, length);
         self.send("overwrite", attempt, name, mode, &()).await
     }
@@ -195,13 +214,21 @@ impl CheckedUser<'_> {
         progress: &dyn Progress,
     ) -> Result<OperationResult, AnyError> {
         let content = attempt.id;
-        let operation =
-            if attempt.overwrites { Operation::Overwrite { content } } else { Operation::Create { content } };
+        let operation = if attempt.overwrites {
+            Operation::Overwrite { content }
+        } else {
+            Operation::Create { content }
+        };
 
         self.record(verb, name, operation, async {
-            let upload = self.user.client().upload(source(&attempt, mode), self.request(&attempt, name, progress));
+            let upload = self
+                .user
+                .client()
+                .upload(source(&attempt, mode), self.request(&attempt, name, progress));
             let result = match mode {
-                UploadMode::Vanishing(after) => timeout(after, self.user.process().run(upload)).await.ok(),
+                UploadMode::Vanishing(after) => {
+                    timeout(after, self.user.process().run(upload)).await.ok()
+                }
                 UploadMode::Idle(_) => Some(self.user.process().run(upload).await),
                 _ => Some(self.run_with_timeout(verb, name, upload).await?),
             };
@@ -213,8 +240,11 @@ impl CheckedUser<'_> {
                     (Outcome::Done, format!("file {}, {} bytes", info.inode, info.size))
                 }
                 Some(Err(ClientError::NameExists { .. })) => (Outcome::Exists, "exists".to_owned()),
-                Some(Err(error @ ClientError::Replaced { .. })) => (Outcome::Exists, error.to_string()),
-                // This failure is definite, because the client commits only after it has read the whole source.
+                Some(Err(error @ ClientError::Replaced { .. })) => {
+                    (Outcome::Exists, error.to_string())
+                }
+                // This failure is definite, because the client commits only after it has read the
+                // whole source.
                 Some(Err(error @ ClientError::Source(_))) => (Outcome::Failed, error.to_string()),
                 Some(Err(error)) => (Outcome::Unknown, error.to_string()),
             };
@@ -228,7 +258,12 @@ impl CheckedUser<'_> {
     }
 
     /// Builds the client's request for an upload attempt.
-    fn request<'a>(&self, attempt: &UploadAttempt, name: &FileName, progress: &'a dyn Progress) -> UploadRequest<'a> {
+    fn request<'a>(
+        &self,
+        attempt: &UploadAttempt,
+        name: &FileName,
+        progress: &'a dyn Progress,
+    ) -> UploadRequest<'a> {
         let mut request = UploadRequest::new(name.clone(), attempt.attributes());
         request.replace = if !attempt.overwrites {
             Replace::Never
@@ -238,13 +273,17 @@ impl CheckedUser<'_> {
             Replace::Unchanged
         };
 
-        // Each content has a unique modification time, so this resumes only uploads of the same content.
+        // Each content has a unique modification time, so this resumes only uploads of the same
+        // content.
         request.resume = Resume::SameTime;
 
-        let has_large_chunks =
-            self.shared.large_chunks_every.is_some_and(|interval| attempt.id.is_multiple_of(interval));
+        let has_large_chunks = self
+            .shared
+            .large_chunks_every
+            .is_some_and(|interval| attempt.id.is_multiple_of(interval));
         let chunk_bytes = if has_large_chunks { LARGE_CHUNK_BYTES } else { CHUNK_BYTES };
-        request.chunk_size = Some(ChunkSize::try_from(chunk_bytes).expect("the chunk size is valid"));
+        request.chunk_size =
+            Some(ChunkSize::try_from(chunk_bytes).expect("the chunk size is valid"));
 
         request.progress = progress;
         request
@@ -260,7 +299,9 @@ impl CheckedUser<'_> {
     ///
     /// Fails if the file does not exist.
     pub async fn delete_by_id(&self, name: &FileName) -> Result<OperationResult, AnyError> {
-        let info = self.run_with_timeout("stat", name, self.user.client().tree().stat(name.clone())).await??;
+        let info = self
+            .run_with_timeout("stat", name, self.user.client().tree().stat(name.clone()))
+            .await??;
         let deletion = self.user.client().tree().delete(name.clone(), Some(info.inode));
         self.record_deletion(name, async { deletion.await.map(|info| Some(info.inode)) }).await
     }
@@ -280,7 +321,8 @@ impl CheckedUser<'_> {
 
     /// Runs a deletion and records it in the history.
     ///
-    /// `deletion` returns the id of the deleted file, or `None` if the file was replaced after its id was looked up.
+    /// `deletion` returns the id of the deleted file, or `None` if the file was replaced after its
+    /// id was looked up.
     async fn record_deletion(
         &self,
         name: &FileName,
@@ -319,19 +361,27 @@ impl CheckedUser<'_> {
     /// With `by_id`, looks up the file's id first and opens the file by that id.
     pub async fn read(&self, name: &FileName, by_id: bool) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
-            self.lookup_outcome(self.run_with_timeout("read", name, self.read_whole(name, by_id)).await??)
+            self.lookup_outcome(
+                self.run_with_timeout("read", name, self.read_whole(name, by_id)).await??,
+            )
         })
         .await
     }
 
     /// Downloads and checks a whole file.
     ///
-    /// The outer error is a violated guarantee. The inner error is a failed read, which a fault can cause.
-    async fn read_whole(&self, name: &FileName, by_id: bool) -> Result<Result<FileInfo, ClientError>, AnyError> {
+    /// The outer error is a violated guarantee. The inner error is a failed read, which a fault can
+    /// cause.
+    async fn read_whole(
+        &self,
+        name: &FileName,
+        by_id: bool,
+    ) -> Result<Result<FileInfo, ClientError>, AnyError> {
         let client = self.user.client();
         let open = async {
             let path = FileTarget::from(name.clone());
-            let target = if by_id { FileTarget::Inode(client.tree().stat(path).await?.inode) } else { path };
+            let target =
+                if by_id { FileTarget::Inode(client.tree().stat(path).await?.inode) } else { path };
             client.open(target, &DownloadRequest::default()).await
         };
         let reader = match open.await {
@@ -348,9 +398,14 @@ impl CheckedUser<'_> {
     }
 
     /// Reads a range of a file and checks every byte.
-    pub async fn read_range(&self, name: &FileName, range: ByteRange) -> Result<OperationResult, AnyError> {
+    pub async fn read_range(
+        &self,
+        name: &FileName,
+        range: ByteRange,
+    ) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
-            let read = self.run_with_timeout("read", name, self.download_range(name, range)).await?;
+            let read =
+                self.run_with_timeout("read", name, self.download_range(name, range)).await?;
             if let Ok((info, bytes)) = &read {
                 let span = range.resolve(info.size)?;
                 let mut checker = self.content(info)?.1.checker_from(span.offset);
@@ -370,7 +425,11 @@ impl CheckedUser<'_> {
     }
 
     /// Downloads a range of a file without checking it.
-    async fn download_range(&self, name: &FileName, range: ByteRange) -> Result<(FileInfo, Vec<u8>), ClientError> {
+    async fn download_range(
+        &self,
+        name: &FileName,
+        range: ByteRange,
+    ) -> Result<(FileInfo, Vec<u8>), ClientError> {
         let client = self.user.client();
         let info = client.tree().stat(name.clone()).await?;
         let request = DownloadRequest { range: Some(range), ..DownloadRequest::default() };
@@ -378,12 +437,18 @@ impl CheckedUser<'_> {
         Ok((info, bytes))
     }
 
-    /// Resumes an interrupted download: keeps the valid prefix of `local_bytes`, and reads the rest.
-    pub async fn resume_read(&self, name: &FileName, mut local_bytes: Vec<u8>) -> Result<(), AnyError> {
+    /// Resumes an interrupted download: keeps the valid prefix of `local_bytes`, and reads the
+    /// rest.
+    pub async fn resume_read(
+        &self,
+        name: &FileName,
+        mut local_bytes: Vec<u8>,
+    ) -> Result<(), AnyError> {
         let client = self.user.client();
         let download = async {
             let info = client.tree().stat(name.clone()).await?;
-            let resume_offset = client.verified_prefix(&info, Cursor::new(local_bytes.clone())).await?;
+            let resume_offset =
+                client.verified_prefix(&info, Cursor::new(local_bytes.clone())).await?;
             local_bytes.truncate(usize::try_from(resume_offset).unwrap_or(local_bytes.len()));
 
             if resume_offset < info.size {
@@ -395,7 +460,10 @@ impl CheckedUser<'_> {
         };
 
         let (info, resume_offset) = self.run_with_timeout("read", name, download).await??;
-        self.shared.trace.record("read", format_args!("{name}: resumed at {resume_offset} of {} bytes", info.size));
+        self.shared.trace.record(
+            "read",
+            format_args!("{name}: resumed at {resume_offset} of {} bytes", info.size),
+        );
 
         let mut checker = self.content(&info)?.1.checker();
         checker.check(&local_bytes);
@@ -403,9 +471,15 @@ impl CheckedUser<'_> {
     }
 
     /// Converts the result of looking up a file into an outcome and a message.
-    fn lookup_outcome(&self, result: Result<FileInfo, ClientError>) -> Result<(Outcome, String), AnyError> {
+    fn lookup_outcome(
+        &self,
+        result: Result<FileInfo, ClientError>,
+    ) -> Result<(Outcome, String), AnyError> {
         Ok(match result {
-            Ok(info) => (Outcome::Found(self.content(&info)?.0), format!("file {}, {} bytes", info.inode, info.size)),
+            Ok(info) => (
+                Outcome::Found(self.content(&info)?.0),
+                format!("file {}, {} bytes", info.inode, info.size),
+            ),
             Err(ClientError::NotFound { .. }) => (Outcome::Absent, "not found".to_owned()),
             Err(error) => (Outcome::Unknown, error.to_string()),
         })
@@ -421,7 +495,12 @@ impl CheckedUser<'_> {
     /// Checks the bytes that were read from a file.
     ///
     /// `end` is the offset that the read must have reached, or `None` if the read failed.
-    fn check_bytes(&self, info: &FileInfo, checker: &ContentChecker, end: Option<u64>) -> Result<(), Failure> {
+    fn check_bytes(
+        &self,
+        info: &FileInfo,
+        checker: &ContentChecker,
+        end: Option<u64>,
+    ) -> Result<(), Failure> {
         self.shared.tally.checked(BYTES_ARE_CORRECT, 1);
 
         let detail = match checker.verdict() {

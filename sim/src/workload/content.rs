@@ -1,7 +1,7 @@
 //! File contents of any size, which are generated from a seed instead of kept in memory.
 //!
-//! A [`Content`] defines every byte of a file. A [`ContentSource`] reads the content for an upload. A
-//! [`ContentChecker`] compares a download with the content.
+//! A [`Content`] defines every byte of a file. A [`ContentSource`] reads the content for an upload.
+//! A [`ContentChecker`] compares a download with the content.
 
 use bytes::Bytes;
 use dfs_client::{ClientError, FileReader, Source};
@@ -21,7 +21,8 @@ const COMPARED_BYTES: usize = 16 * 1024;
 
 /// The content of a test file, generated from a seed.
 ///
-/// Contents with different seeds differ everywhere. With the same seed, a shorter content is a prefix of a longer one.
+/// Contents with different seeds differ everywhere. With the same seed, a shorter content is a
+/// prefix of a longer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Content {
     pub seed: u64,
@@ -40,17 +41,27 @@ impl Content {
     /// If the content ends before `bytes` is full.
     pub fn fill(&self, offset: u64, bytes: &mut [u8]) {
         let end = offset.checked_add(bytes.len() as u64);
-        assert!(end.is_some_and(|end| end <= self.length), "{} bytes at {offset} of {self:?}", bytes.len());
+        assert!(
+            end.is_some_and(|end| end <= self.length),
+            "{} bytes at {offset} of {self:?}",
+            bytes.len()
+        );
 
         let mut stream = ChaCha8Rng::seed_from_u64(self.seed);
         stream.set_word_pos(u128::from(offset / WORD_BYTES));
 
         // The generator can only seek to whole words, so copy a partial first word separately.
         let offset_in_word = (offset % WORD_BYTES) as usize;
-        let head_length = if offset_in_word == 0 { 0 } else { bytes.len().min(WORD_BYTES as usize - offset_in_word) };
+        let head_length = if offset_in_word == 0 {
+            0
+        } else {
+            bytes.len().min(WORD_BYTES as usize - offset_in_word)
+        };
         let (head, rest) = bytes.split_at_mut(head_length);
         if head_length > 0 {
-            head.copy_from_slice(&stream.next_u32().to_le_bytes()[offset_in_word..offset_in_word + head_length]);
+            head.copy_from_slice(
+                &stream.next_u32().to_le_bytes()[offset_in_word..offset_in_word + head_length],
+            );
         }
 
         stream.fill_bytes(rest);
@@ -125,7 +136,8 @@ impl Source for ContentSource {
         // Do not read past the offset of a planned failure or stall.
         let stops = self.fails_at.into_iter().chain(self.stall.map(|stall| stall.offset));
         let end = stops.fold(self.content.length, u64::min);
-        let length = usize::try_from(end - self.position).unwrap_or(usize::MAX).min(max).min(READ_BYTES);
+        let length =
+            usize::try_from(end - self.position).unwrap_or(usize::MAX).min(max).min(READ_BYTES);
 
         let mut bytes = vec![0; length];
         self.content.fill(self.position, &mut bytes);
@@ -175,24 +187,31 @@ impl ContentChecker {
     /// Compares `bytes` with the next part of the expected content.
     pub fn check(&mut self, bytes: &[u8]) {
         let mut expected = [0; COMPARED_BYTES];
-        let remaining_length = usize::try_from(self.content.length.saturating_sub(self.position)).unwrap_or(usize::MAX);
+        let remaining_length = usize::try_from(self.content.length.saturating_sub(self.position))
+            .unwrap_or(usize::MAX);
         let (comparable_bytes, excess_bytes) = bytes.split_at(remaining_length.min(bytes.len()));
 
         for actual in comparable_bytes.chunks(COMPARED_BYTES) {
             let expected = &mut expected[..actual.len()];
             self.content.fill(self.position, expected);
             if expected != actual {
-                let index = expected.iter().zip(actual).position(|(expected, actual)| expected != actual);
+                let index =
+                    expected.iter().zip(actual).position(|(expected, actual)| expected != actual);
                 let index = index.expect("slices of one length that differ do so somewhere");
                 let offset = self.position + index as u64;
-                let wrong_byte = WrongByte { offset, expected: Some(expected[index]), found: actual[index] };
+                let wrong_byte =
+                    WrongByte { offset, expected: Some(expected[index]), found: actual[index] };
                 self.wrong.get_or_insert(wrong_byte);
             }
             self.position += actual.len() as u64;
         }
 
         if let Some(actual) = excess_bytes.first() {
-            self.wrong.get_or_insert(WrongByte { offset: self.position, expected: None, found: *actual });
+            self.wrong.get_or_insert(WrongByte {
+                offset: self.position,
+                expected: None,
+                found: *actual,
+            });
             self.position += excess_bytes.len() as u64;
         }
     }
@@ -304,6 +323,9 @@ mod tests {
         assert_eq!(checker.verdict(), Ok(50_000));
 
         checker.check(b"x");
-        assert_eq!(checker.verdict(), Err(WrongByte { offset: 50_000, expected: None, found: b'x' }));
+        assert_eq!(
+            checker.verdict(),
+            Err(WrongByte { offset: 50_000, expected: None, found: b'x' })
+        );
     }
 }

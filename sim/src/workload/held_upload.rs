@@ -2,7 +2,9 @@
 
 use crate::check::history::Outcome;
 use crate::check::verdict::{AnyError, Failure, Verdict};
-use crate::workload::checked_user::{CheckedUser, OPERATION_TIMEOUT, OperationResult, PIPE_IDLE, UploadMode};
+use crate::workload::checked_user::{
+    CheckedUser, OPERATION_TIMEOUT, OperationResult, PIPE_IDLE, UploadMode,
+};
 use dfs_core::name::FileName;
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use tokio::time::timeout;
@@ -28,11 +30,16 @@ impl<'w> HeldUpload<'w> {
     ) -> Result<Self, AnyError> {
         let upload_name = name.clone();
         let mut upload =
-            async move { user.upload(&upload_name, length, UploadMode::Idle(initial_bytes)).await }.boxed_local();
+            async move { user.upload(&upload_name, length, UploadMode::Idle(initial_bytes)).await }
+                .boxed_local();
 
         // Stop polling the upload while its source stalls. It must not have finished by then.
         match timeout(PIPE_IDLE / 2, &mut upload).await {
-            Ok(result) => Err(Failure::liveness(UPLOADS_OUTLIVE_NODES, format!("{name}: {}", result?.message)).into()),
+            Ok(result) => Err(Failure::liveness(
+                UPLOADS_OUTLIVE_NODES,
+                format!("{name}: {}", result?.message),
+            )
+            .into()),
             Err(_) => Ok(HeldUpload { user, name, upload }),
         }
     }
@@ -40,14 +47,20 @@ impl<'w> HeldUpload<'w> {
     /// Sends the rest. Requires that the upload succeeds, and that the file can be read.
     pub async fn finish(self) -> Verdict {
         let HeldUpload { user, name, upload } = self;
-        let fail = |detail: &str| Failure::liveness(UPLOADS_OUTLIVE_NODES, format!("{name}: {detail}"));
+        let fail =
+            |detail: &str| Failure::liveness(UPLOADS_OUTLIVE_NODES, format!("{name}: {detail}"));
 
-        let mut result = timeout(OPERATION_TIMEOUT, upload).await.map_err(|_| fail("the upload hangs"))??;
+        let mut result =
+            timeout(OPERATION_TIMEOUT, upload).await.map_err(|_| fail("the upload hangs"))??;
         if result.outcome == Outcome::Done {
             result = user.read(&name, false).await?;
         }
 
         user.shared.tally.checked(UPLOADS_OUTLIVE_NODES, 1);
-        if matches!(result.outcome, Outcome::Found(_)) { Ok(()) } else { Err(fail(&result.message).into()) }
+        if matches!(result.outcome, Outcome::Found(_)) {
+            Ok(())
+        } else {
+            Err(fail(&result.message).into())
+        }
     }
 }

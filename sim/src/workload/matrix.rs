@@ -1,6 +1,7 @@
 //! Checks that the client, a mount and S3 agree on the effect of every operation.
 //!
-//! The matrix combines each operation of each interface with each kind of directory, called a [`Place`]. This module connects its model to a simulated cluster.
+//! The matrix combines each operation of each interface with each kind of directory, called a
+//! [`Place`]. This module connects its model to a simulated cluster.
 
 mod model;
 
@@ -11,17 +12,22 @@ use crate::cluster::{Gateway, User};
 use crate::workload::mount::{Call, Kernel, Reply, mount};
 use bytes::Bytes;
 use dfs_client::{
-    Client, ClientError, DownloadRequest, ErrorKind, FileName, Replace, RollbackRequest, StageRequest, UploadRequest,
+    Client, ClientError, DownloadRequest, ErrorKind, FileName, Replace, RollbackRequest,
+    StageRequest, UploadRequest,
 };
 use dfs_core::id::InodeId;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    ACCESS_ACL, BucketChange, CommitTarget, CreateBucket, DeleteObject, ExtendedAttributes, ExtendedChange,
-    FileAttributes, FileOwner, ListEntry, Locking, METADATA_ATTRIBUTE, MoveName, NewObject, ObjectKey,
-    ObjectProperties, OpenObject, Quota, RetentionMode, RetentionPeriod, UploadTarget, Versioning, posix_mode,
+    ACCESS_ACL, BucketChange, CommitTarget, CreateBucket, DeleteObject, ExtendedAttributes,
+    ExtendedChange, FileAttributes, FileOwner, ListEntry, Locking, METADATA_ATTRIBUTE, MoveName,
+    NewObject, ObjectKey, ObjectProperties, OpenObject, Quota, RetentionMode, RetentionPeriod,
+    UploadTarget, Versioning, posix_mode,
 };
 use dfs_mount::{AttributeRequest, Errno, InodeNumber};
-use model::{ACL, DIRECTORY_MODE, DIRECTORY_OWNER, Facts, Interface, Interfaces, Kind, METADATA, Operation, Usage};
+use model::{
+    ACL, DIRECTORY_MODE, DIRECTORY_OWNER, Facts, Interface, Interfaces, Kind, METADATA, Operation,
+    Usage,
+};
 
 /// The simulated client, mount and S3 gateway for one test directory.
 pub struct SimulatedInterfaces<'w> {
@@ -37,12 +43,22 @@ pub struct SimulatedInterfaces<'w> {
 
 impl<'w> SimulatedInterfaces<'w> {
     /// Creates the directory for `place`, and its owner. Must run in the process of `admin`.
-    pub async fn new(admin: &'w User, gateway: &Gateway, place: Place) -> Result<SimulatedInterfaces<'w>, AnyError> {
-        let mut interfaces = SimulatedInterfaces::named(admin, gateway, place, place.directory()).await?;
+    pub async fn new(
+        admin: &'w User,
+        gateway: &Gateway,
+        place: Place,
+    ) -> Result<SimulatedInterfaces<'w>, AnyError> {
+        let mut interfaces =
+            SimulatedInterfaces::named(admin, gateway, place, place.directory()).await?;
 
         if place == Place::Mirrored {
-            let target =
-                SimulatedInterfaces::named(admin, gateway, place, format!("{}-target", place.directory())).await?;
+            let target = SimulatedInterfaces::named(
+                admin,
+                gateway,
+                place,
+                format!("{}-target", place.directory()),
+            )
+            .await?;
             let source_role = admin.client().mirrors(Some(interfaces.name.clone()));
             let target_role = admin.client().mirrors(Some(target.name.clone()));
 
@@ -75,28 +91,48 @@ impl<'w> SimulatedInterfaces<'w> {
         let directory = client.tree().make_directory(name.clone(), attributes).await?.inode;
 
         client.users().add(&owner, None).await?;
-        let signed = gateway.signed_by(&client.access_keys().create(Some(&owner)).await?.info.signer());
+        let signed =
+            gateway.signed_by(&client.access_keys().create(Some(&owner)).await?.info.signer());
 
         if place == Place::Quota {
-            client.tree().set_quota(name.clone(), Quota { bytes: Some(1 << 20), files: Some(1000) }).await?;
+            client
+                .tree()
+                .set_quota(name.clone(), Quota { bytes: Some(1 << 20), files: Some(1000) })
+                .await?;
         } else if place >= Place::Bucket {
             let name = owner.parse()?;
             let acl = Default::default();
             client
                 .buckets()
-                .create(&CreateBucket { name, owner: Some(owner), adopts: true, has_locking: false, acl })
+                .create(&CreateBucket {
+                    name,
+                    owner: Some(owner),
+                    adopts: true,
+                    has_locking: false,
+                    acl,
+                })
                 .await?;
         }
 
         if place >= Place::Versioned {
-            client.buckets().change(directory, BucketChange::Versioning(Versioning::Enabled)).await?;
+            client
+                .buckets()
+                .change(directory, BucketChange::Versioning(Versioning::Enabled))
+                .await?;
         }
         if place == Place::Locked {
             let default = Some((RetentionMode::Compliance, RetentionPeriod::Days(1)));
             client.buckets().change(directory, BucketChange::Locking(Locking { default })).await?;
         }
 
-        Ok(SimulatedInterfaces { admin, kernel: mount(admin, &name).await?, name, directory, signed, target: None })
+        Ok(SimulatedInterfaces {
+            admin,
+            kernel: mount(admin, &name).await?,
+            name,
+            directory,
+            signed,
+            target: None,
+        })
     }
 
     /// Performs an operation through the client library.
@@ -114,14 +150,26 @@ impl<'w> SimulatedInterfaces<'w> {
                 };
                 Box::pin(client.upload(Bytes::from(operation.bytes.clone()), request)).await?;
             }
-            Kind::Append => drop(Box::pin(client.append(&name.to_string(), &operation.bytes[..])).await?),
+            Kind::Append => {
+                drop(Box::pin(client.append(&name.to_string(), &operation.bytes[..])).await?)
+            }
             Kind::Rename => drop(
-                tree.rename(MoveName { from: name.into(), to: other.into(), replaces: true, expected: None }).await?,
+                tree.rename(MoveName {
+                    from: name.into(),
+                    to: other.into(),
+                    replaces: true,
+                    expected: None,
+                })
+                .await?,
             ),
             Kind::Copy => drop(Box::pin(tree.copy(name, other, Replace::Any)).await?),
             Kind::Delete => drop(tree.delete(name, None).await?),
-            Kind::Undelete => drop(Box::pin(tree.restore(&name, name.clone(), Replace::Any)).await?),
-            Kind::Chmod | Kind::Chown | Kind::SetAcl => panic!("the client has no cell for {operation:?}"),
+            Kind::Undelete => {
+                drop(Box::pin(tree.restore(&name, name.clone(), Replace::Any)).await?)
+            }
+            Kind::Chmod | Kind::Chown | Kind::SetAcl => {
+                panic!("the client has no cell for {operation:?}")
+            }
         }
 
         Ok(())
@@ -132,7 +180,9 @@ impl<'w> SimulatedInterfaces<'w> {
         let &Operation { kind, name, other, ref bytes, mode, owner: (user, group), .. } = operation;
         let files = self.kernel.files().clone();
         let path = name.to_owned();
-        let inode = async || Ok::<_, Errno>(files.look_up(InodeNumber::ROOT, name.as_ref()).await?.attributes.number);
+        let inode = async || {
+            Ok::<_, Errno>(files.look_up(InodeNumber::ROOT, name.as_ref()).await?.attributes.number)
+        };
         let change = async |request| files.set_attributes(inode().await?, request).await.map(drop);
 
         let call = match kind {
@@ -140,12 +190,20 @@ impl<'w> SimulatedInterfaces<'w> {
             Kind::Append => Call::AppendFile(path, bytes.clone().into()),
             Kind::Rename => Call::Rename(path, other.to_owned()),
             Kind::Delete => Call::Unlink(path),
-            Kind::Chmod => return change(AttributeRequest { mode: Some(mode), ..Default::default() }).await,
+            Kind::Chmod => {
+                return change(AttributeRequest { mode: Some(mode), ..Default::default() }).await;
+            }
             Kind::Chown => {
-                return change(AttributeRequest { user: Some(user), group: Some(group), ..Default::default() }).await;
+                return change(AttributeRequest {
+                    user: Some(user),
+                    group: Some(group),
+                    ..Default::default()
+                })
+                .await;
             }
             Kind::SetAcl => {
-                let change = ExtendedChange { name: ACCESS_ACL.to_owned(), value: Some(ACL.into()) };
+                let change =
+                    ExtendedChange { name: ACCESS_ACL.to_owned(), value: Some(ACL.into()) };
                 return files.set_extended(inode().await?, change, None).await;
             }
             Kind::Copy | Kind::Undelete => panic!("a mount has no cell for {operation:?}"),
@@ -164,15 +222,18 @@ impl<'w> SimulatedInterfaces<'w> {
             return Ok(objects.delete(&[deletion], false).await?.remove(0).map(drop)?);
         }
 
-        let extended =
-            ExtendedAttributes(METADATA.map(|name| (format!("{METADATA_ATTRIBUTE}{name}"), b"1".to_vec())).into());
+        let extended = ExtendedAttributes(
+            METADATA.map(|name| (format!("{METADATA_ATTRIBUTE}{name}"), b"1".to_vec())).into(),
+        );
         let request = StageRequest::new(UploadTarget::Replace(key.path()));
         let properties = ObjectProperties { extended, ..Default::default() };
-        let target =
-            CommitTarget::Object(NewObject { key, condition: Default::default(), digests: None, properties }.into());
+        let target = CommitTarget::Object(
+            NewObject { key, condition: Default::default(), digests: None, properties }.into(),
+        );
 
-        let put =
-            objects.put(Bytes::from(operation.bytes.clone()), request, |_| async { Ok::<_, ClientError>(target) });
+        let put = objects.put(Bytes::from(operation.bytes.clone()), request, |_| async {
+            Ok::<_, ClientError>(target)
+        });
         Ok(Box::pin(put).await.map(drop)?)
     }
 
@@ -180,7 +241,9 @@ impl<'w> SimulatedInterfaces<'w> {
     async fn read_through_client(&self, name: &str) -> Result<Option<Facts>, AnyError> {
         let client = self.admin.client();
         let name = self.name.join(name.as_bytes())?;
-        let Some(ListEntry::File(file)) = client.tree().find(name.clone()).await? else { return Ok(None) };
+        let Some(ListEntry::File(file)) = client.tree().find(name.clone()).await? else {
+            return Ok(None);
+        };
 
         let mode = posix_mode(&file.attributes, &file.extended).map_or(0, u32::from);
         let bytes = Box::pin(client.get(&name.to_string())).await?;
@@ -197,7 +260,12 @@ impl<'w> SimulatedInterfaces<'w> {
 
         let mut attributes = self.kernel.files().attributes(InodeNumber::ROOT).await?;
         for component in name.split('/') {
-            attributes = self.kernel.files().look_up(attributes.number, component.as_ref()).await?.attributes;
+            attributes = self
+                .kernel
+                .files()
+                .look_up(attributes.number, component.as_ref())
+                .await?
+                .attributes;
         }
 
         let names = self.kernel.files().extended_names(attributes.number).await?;
@@ -223,7 +291,9 @@ impl<'w> SimulatedInterfaces<'w> {
         let span = (0..object.summary.size).into();
         let mut bytes = Vec::new();
         // There is no reader if the current version is a delete marker.
-        let Some(mut reader) = self.signed.objects().read(&object, span, &DownloadRequest::default()) else {
+        let Some(mut reader) =
+            self.signed.objects().read(&object, span, &DownloadRequest::default())
+        else {
             return Ok(None);
         };
         while let Some(piece) = reader.next().await? {
@@ -237,15 +307,24 @@ impl<'w> SimulatedInterfaces<'w> {
 
 /// Returns the keys in [`METADATA`] for which a file has an extended attribute.
 fn metadata_keys(has_attribute: impl Fn(&String) -> bool) -> Vec<&'static str> {
-    METADATA.into_iter().filter(|key| has_attribute(&format!("{METADATA_ATTRIBUTE}{key}"))).collect()
+    METADATA
+        .into_iter()
+        .filter(|key| has_attribute(&format!("{METADATA_ATTRIBUTE}{key}")))
+        .collect()
 }
 
 impl Interfaces for SimulatedInterfaces<'_> {
     async fn perform(&mut self, operation: &Operation) -> Result<(), String> {
         match operation.interface {
-            Interface::Client => Box::pin(self.use_client(operation)).await.map_err(|error| error.to_string()),
-            Interface::Mount => Box::pin(self.use_mount(operation)).await.map_err(|error| error.to_string()),
-            Interface::S3 => Box::pin(self.use_gateway(operation)).await.map_err(|error| error.to_string()),
+            Interface::Client => {
+                Box::pin(self.use_client(operation)).await.map_err(|error| error.to_string())
+            }
+            Interface::Mount => {
+                Box::pin(self.use_mount(operation)).await.map_err(|error| error.to_string())
+            }
+            Interface::S3 => {
+                Box::pin(self.use_gateway(operation)).await.map_err(|error| error.to_string())
+            }
         }
     }
 
@@ -267,7 +346,9 @@ impl Interfaces for SimulatedInterfaces<'_> {
         let snapshots = self.admin.client().snapshots(Some(self.name.clone()));
         let request = RollbackRequest { snapshot: name.to_owned(), part: None, to: None };
 
-        let report = Box::pin(snapshots.roll_back(&request, &|| ())).await.map_err(|error| error.to_string())?;
+        let report = Box::pin(snapshots.roll_back(&request, &|| ()))
+            .await
+            .map_err(|error| error.to_string())?;
         report.check().map_err(|error| error.to_string())
     }
 
@@ -277,12 +358,21 @@ impl Interfaces for SimulatedInterfaces<'_> {
 
         let mirrors = client.mirrors(Some(target.name.clone()));
         let progress = Default::default();
-        Box::pin(mirrors.run_round(client, Default::default(), &progress)).await.map_err(|error| error.to_string())?;
+        Box::pin(mirrors.run_round(client, Default::default(), &progress))
+            .await
+            .map_err(|error| error.to_string())?;
         Ok(target)
     }
 
     async fn usage(&mut self) -> Result<Usage, String> {
-        let usage = self.admin.client().tree().usage(self.name.clone()).await.map_err(|error| error.to_string())?.usage;
+        let usage = self
+            .admin
+            .client()
+            .tree()
+            .usage(self.name.clone())
+            .await
+            .map_err(|error| error.to_string())?
+            .usage;
         Ok(Usage {
             file_bytes: usage.bytes,
             older_version_bytes: usage.unnamed.map_or(0, |unnamed| unnamed.kept_bytes),

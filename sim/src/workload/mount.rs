@@ -1,8 +1,13 @@
 //! Two mounts and the plain client on one tree, checked against a model of a file system.
 //!
-//! The mounts run the production [`FileSystem`](dfs_mount::FileSystem) under a simulated kernel. Except in deliberate races, programs make one call at a time, so the model can predict each result. A program keeps its open files and its working directory while other programs change the tree.
+//! The mounts run the production [`FileSystem`](dfs_mount::FileSystem) under a simulated kernel.
+//! Except in deliberate races, programs make one call at a time, so the model can predict each
+//! result. A program keeps its open files and its working directory while other programs change the
+//! tree.
 //!
-//! If a fault makes a call fail or a mount drop changes, the tree's state is unknown. The programs then abandon the tree and continue in a new one. Files in the old tree that the call did not touch are still checked at the end.
+//! If a fault makes a call fail or a mount drop changes, the tree's state is unknown. The programs
+//! then abandon the tree and continue in a new one. Files in the old tree that the call did not
+//! touch are still checked at the end.
 
 mod cache;
 mod call;
@@ -67,7 +72,10 @@ impl<'w> SharedTree<'w> {
     ///
     /// # Errors
     /// The cluster does not respond.
-    pub async fn start(users: &[CheckedUser<'w>], expects_faults: bool) -> Result<SharedTree<'w>, AnyError> {
+    pub async fn start(
+        users: &[CheckedUser<'w>],
+        expects_faults: bool,
+    ) -> Result<SharedTree<'w>, AnyError> {
         let users = [users[0], users[1], users[users.len() - 1]];
         let interfaces = Interfaces::start(users.map(|user| user.user), root(0)?).await?;
 
@@ -104,10 +112,17 @@ impl<'w> SharedTree<'w> {
     ///
     /// # Errors
     /// The result differs from `expected`.
-    pub async fn call_aside(&mut self, interface: Interface, call: Call, expected: Result<Reply, Errno>) -> Verdict {
+    pub async fn call_aside(
+        &mut self,
+        interface: Interface,
+        call: Call,
+        expected: Result<Reply, Errno>,
+    ) -> Verdict {
         let verdict = match self.execute(interface, &call).await {
             Ok(result) if result == expected => Ok(()),
-            Ok(result) => Err(mismatch(format_args!("{interface:?}: {call}: {result:?} instead of {expected:?}"))),
+            Ok(result) => Err(mismatch(format_args!(
+                "{interface:?}: {call}: {result:?} instead of {expected:?}"
+            ))),
             Err(interruption) => Err(interruption),
         };
 
@@ -115,7 +130,11 @@ impl<'w> SharedTree<'w> {
     }
 
     /// Makes a call, checks its result, and updates the model.
-    async fn call_and_check(&mut self, interface: Interface, call: &Call) -> Result<(), Interruption> {
+    async fn call_and_check(
+        &mut self,
+        interface: Interface,
+        call: &Call,
+    ) -> Result<(), Interruption> {
         let result = self.execute(interface, call).await?;
         self.model
             .check(interface, call, &result)
@@ -126,7 +145,9 @@ impl<'w> SharedTree<'w> {
             for path in self.model.unsettled() {
                 let read = Call::ReadFile(path.clone());
                 let content = self.execute(Interface::Client, &read).await?;
-                self.model.settle(&path, &content).map_err(|detail| mismatch(format_args!("{read}: {detail}")))?;
+                self.model
+                    .settle(&path, &content)
+                    .map_err(|detail| mismatch(format_args!("{read}: {detail}")))?;
             }
         }
 
@@ -150,15 +171,18 @@ impl<'w> SharedTree<'w> {
 
         let check = async {
             let results = self.race(&calls).await?;
-            let Ok(Reply::Bytes(content)) = self.execute(Interface::Client, &Call::ReadFile(path.to_owned())).await?
+            let Ok(Reply::Bytes(content)) =
+                self.execute(Interface::Client, &Call::ReadFile(path.to_owned())).await?
             else {
                 return Err(mismatch(format_args!("{path} is missing after {results:?}")));
             };
 
             // Replay the appends on the model, in the order in which they appear in the file.
-            let tail = content.slice(content.len().saturating_sub(records.len() * length as usize)..);
-            records
-                .sort_by_key(|record| tail.chunks(length as usize).position(|stored_record| stored_record == record));
+            let tail =
+                content.slice(content.len().saturating_sub(records.len() * length as usize)..);
+            records.sort_by_key(|record| {
+                tail.chunks(length as usize).position(|stored_record| stored_record == record)
+            });
             for (record, result) in records.into_iter().zip(&results) {
                 let call = Call::AppendFile(path.to_owned(), record);
                 self.model.check(Interface::Client, &call, result).map_err(mismatch)?;
@@ -192,7 +216,10 @@ impl<'w> SharedTree<'w> {
 
     /// Makes one call through each interface concurrently, and returns their results.
     async fn race(&self, calls: &[Call; 3]) -> Result<Vec<Result<Reply, Errno>>, Interruption> {
-        let executions = Interface::ALL.into_iter().zip(calls).map(|(interface, call)| self.execute(interface, call));
+        let executions = Interface::ALL
+            .into_iter()
+            .zip(calls)
+            .map(|(interface, call)| self.execute(interface, call));
         join_all(executions).await.into_iter().collect()
     }
 
@@ -229,7 +256,11 @@ impl<'w> SharedTree<'w> {
 
         for (name, content) in &self.kept {
             if self.users[2].user.client().get(name).await? != *content {
-                return Err(Failure::correctness(TREE_ACTS_LIKE_A_FILE_SYSTEM, format!("{name} has changed")).into());
+                return Err(Failure::correctness(
+                    TREE_ACTS_LIKE_A_FILE_SYSTEM,
+                    format!("{name} has changed"),
+                )
+                .into());
             }
         }
 
@@ -237,31 +268,47 @@ impl<'w> SharedTree<'w> {
     }
 
     /// Makes a call with a time limit, and traces and counts it. Does not consult the model.
-    async fn execute(&self, interface: Interface, call: &Call) -> Result<Result<Reply, Errno>, Interruption> {
+    async fn execute(
+        &self,
+        interface: Interface,
+        call: &Call,
+    ) -> Result<Result<Reply, Errno>, Interruption> {
         let shared = self.users[0].shared;
 
         // Allow extra time, because one call can consist of several client operations.
-        let Ok(result) = timeout(4 * OPERATION_TIMEOUT, self.interfaces.execute(interface, call)).await else {
+        let Ok(result) =
+            timeout(4 * OPERATION_TIMEOUT, self.interfaces.execute(interface, call)).await
+        else {
             let detail = format!("{interface:?}: {call} hangs");
             return Err(Interruption::Failed(Failure::liveness(OPERATIONS_END, detail).into()));
         };
         shared.trace.record("tree", format_args!("{interface:?}: {call}: {result:?}"));
 
-        let has_failed = matches!(result, Err(Errno::IO | Errno::NOSPC)) || self.interfaces.has_lost_changes();
+        let has_failed =
+            matches!(result, Err(Errno::IO | Errno::NOSPC)) || self.interfaces.has_lost_changes();
         let is_unknown = self.expects_faults && has_failed;
         let outcome = match &result {
             _ if is_unknown => "unknown",
             Ok(_) => "done",
             Err(_) => "refused",
         };
-        shared.tally.operation(if interface == Interface::Client { "tree-client" } else { "tree-mount" }, outcome);
+        shared.tally.operation(
+            if interface == Interface::Client { "tree-client" } else { "tree-mount" },
+            outcome,
+        );
         shared.tally.checked(TREE_ACTS_LIKE_A_FILE_SYSTEM, u64::from(!is_unknown));
 
         if is_unknown { Err(Interruption::Unknown) } else { Ok(result) }
     }
 
-    /// Handles the verdict on a call. If its outcome is unknown, abandons the tree and mounts a new one.
-    async fn settle(&mut self, verdict: Result<(), Interruption>, interface: Interface, call: &Call) -> Verdict {
+    /// Handles the verdict on a call. If its outcome is unknown, abandons the tree and mounts a new
+    /// one.
+    async fn settle(
+        &mut self,
+        verdict: Result<(), Interruption>,
+        interface: Interface,
+        call: &Call,
+    ) -> Verdict {
         match verdict {
             Ok(()) => return Ok(()),
             Err(Interruption::Failed(error)) => return Err(error),

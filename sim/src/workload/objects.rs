@@ -1,10 +1,12 @@
 //! S3 users, who share keys with a mount and a plain client while their gateways get killed.
 //!
-//! There are three buckets. The keys of the *plain* one and of the *versioned* one are checked for linearizability. The *vault*
-//! has object lock, and a thief with a valid key and an administrator try to destroy its versions.
+//! There are three buckets. The keys of the *plain* one and of the *versioned* one are checked for
+//! linearizability. The *vault* has object lock, and a thief with a valid key and an administrator
+//! try to destroy its versions.
 //!
-//! While faults are expected, only successful replies are checked, because a failed request may still take effect. The final
-//! checks run without faults, and every kind of request must succeed then.
+//! While faults are expected, only successful replies are checked, because a failed request may
+//! still take effect. The final checks run without faults, and every kind of request must succeed
+//! then.
 
 mod contents;
 mod key;
@@ -23,7 +25,9 @@ use crate::check::linearizability;
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::{Gateway, User};
 use crate::scenario::random_run::WORKS_AFTER_FAULTS;
-use crate::workload::checked_user::{CheckedUser, OPERATION_TIMEOUT, OPERATIONS_END, SharedRecords};
+use crate::workload::checked_user::{
+    CheckedUser, OPERATION_TIMEOUT, OPERATIONS_END, SharedRecords,
+};
 use crate::workload::mount::Kernel;
 use crate::workload::work_gate::WorkGate;
 use crate::world::random::Random;
@@ -53,7 +57,8 @@ pub const GATEWAYS: u64 = 2;
 /// The user who owns the buckets. It has no certificate.
 const OWNER: &str = "sam";
 
-/// The keys that all interfaces share. The last key's directory is created and removed along with it.
+/// The keys that all interfaces share. The last key's directory is created and removed along with
+/// it.
 const KEYS: [&str; 3] = ["a", "b", "d/c"];
 
 /// Probability that a gateway is killed in a step, in parts per million.
@@ -89,13 +94,19 @@ impl<'w> ObjectUsers<'w> {
     /// Creates the owner, its access key and its buckets, and locks one version.
     ///
     /// No fault may be active.
-    pub async fn start(admin: CheckedUser<'w>, gateways: &[Rc<Gateway>]) -> Result<ObjectUsers<'w>, AnyError> {
+    pub async fn start(
+        admin: CheckedUser<'w>,
+        gateways: &[Rc<Gateway>],
+    ) -> Result<ObjectUsers<'w>, AnyError> {
         let client = admin.user.client();
         client.users().add(OWNER, None).await?;
         client.buckets().set_limit(OWNER, 3).await?;
 
-        let allow_locking =
-            ChangeUser { name: OWNER.to_owned(), lock_days: Some(RETENTION_DAYS_MAX as u32), ..ChangeUser::default() };
+        let allow_locking = ChangeUser {
+            name: OWNER.to_owned(),
+            lock_days: Some(RETENTION_DAYS_MAX as u32),
+            ..ChangeUser::default()
+        };
         match client.users().change(&allow_locking).await {
             Err(error) if !error.needs_upgrade() => return Err(error.into()),
             // Ignore the refusal at format level 1, where every user may lock objects anyway.
@@ -128,7 +139,10 @@ impl<'w> ObjectUsers<'w> {
             locked: RefCell::default(),
         };
 
-        owner_client.buckets().change(users.versioned.directory, BucketChange::Versioning(Versioning::Enabled)).await?;
+        owner_client
+            .buckets()
+            .change(users.versioned.directory, BucketChange::Versioning(Versioning::Enabled))
+            .await?;
         for key in &users.keys()? {
             users.begin_history(key);
         }
@@ -140,7 +154,13 @@ impl<'w> ObjectUsers<'w> {
     ///
     /// No request is in flight while the gate is closed, so a metadata recovery loses no
     /// acknowledged change. `pause` is the maximum time between two steps of a user.
-    pub async fn run(&self, mut random: Random, gate: &WorkGate, pause: Duration, expects_faults: bool) -> Verdict {
+    pub async fn run(
+        &self,
+        mut random: Random,
+        gate: &WorkGate,
+        pause: Duration,
+        expects_faults: bool,
+    ) -> Verdict {
         self.expects_faults.set(expects_faults);
 
         // Start one user per gateway, and the administrator (`None`).
@@ -148,7 +168,8 @@ impl<'w> ObjectUsers<'w> {
             let mut random = random.fork();
             gate.work(async move {
                 loop {
-                    gate.rest(Duration::from_millis(random.within(0..=pause.as_millis() as u64))).await;
+                    gate.rest(Duration::from_millis(random.within(0..=pause.as_millis() as u64)))
+                        .await;
                     if gate.is_over.get() {
                         return Verdict::Ok(());
                     }
@@ -156,7 +177,12 @@ impl<'w> ObjectUsers<'w> {
                     let step = async {
                         match gateway {
                             Some(gateway) => self.serve(gateway, &mut random).await,
-                            None => self.admin.process().run(Box::pin(self.administer(&mut random))).await,
+                            None => {
+                                self.admin
+                                    .process()
+                                    .run(Box::pin(self.administer(&mut random)))
+                                    .await
+                            }
                         }
                     };
                     let hang = |_| Failure::liveness(OPERATIONS_END, "a step of an S3 user hangs");
@@ -211,7 +237,8 @@ impl<'w> ObjectUsers<'w> {
         let mut step = Box::pin(self.step(gateway, random));
         let outcome = timeout(kill_delay, &mut step).await.unwrap_or(Ok(()));
 
-        // Kill the gateway before dropping the step, so that the drop cannot abort the step's upload.
+        // Kill the gateway before dropping the step, so that the drop cannot abort the step's
+        // upload.
         gateway.kill();
         drop(step);
         self.shared.tally.fault("gateway-killed");
@@ -232,7 +259,10 @@ impl<'w> ObjectUsers<'w> {
             30..=49 => self.get(client, key).await.map(drop),
             50..=57 => self.copy(client, copy_source, key).await,
             58..=67 => self.delete(client, key).await,
-            68..=79 => self.upload_parts(client, key, Ending::ALL[random.index(Ending::ALL.len())], random).await,
+            68..=79 => {
+                self.upload_parts(client, key, Ending::ALL[random.index(Ending::ALL.len())], random)
+                    .await
+            }
             80..=84 => self.check_some_version(client, random).await,
             85..=89 => self.delete_old_version(client, random).await,
             90..=92 => self.lock_version(client, random).await,
@@ -250,9 +280,14 @@ impl<'w> ObjectUsers<'w> {
             0..=14 => self.upload(key, random).await,
             15..=29 => self.download(key).await,
             30..=39 => self.unlink(key).await,
-            // Pick any key of the versioned bucket except the last, because the mount does not create missing directories.
-            40..=69 => self.use_mount(&keys[KEYS.len() + random.index(KEYS.len() - 1)], random).await,
-            70..=94 => self.attack_some_version(self.admin.client(), &Attack::OF_ADMIN, random).await,
+            // Pick any key of the versioned bucket except the last, because the mount does not
+            // create missing directories.
+            40..=69 => {
+                self.use_mount(&keys[KEYS.len() + random.index(KEYS.len() - 1)], random).await
+            }
+            70..=94 => {
+                self.attack_some_version(self.admin.client(), &Attack::OF_ADMIN, random).await
+            }
             _ => self.revoke_key().await,
         }
     }
@@ -276,7 +311,11 @@ impl<'w> ObjectUsers<'w> {
 
         let can_list = client.objects().list(key::all_keys(&self.plain)).await.is_ok();
         if can_list || client.objects().delete(&[key.deletion(None)], false).await.is_ok() {
-            return Err(Failure::correctness(REVOKED_KEYS_STAY_OUT, format!("{signer} still works")).into());
+            return Err(Failure::correctness(
+                REVOKED_KEYS_STAY_OUT,
+                format!("{signer} still works"),
+            )
+            .into());
         }
         Ok(())
     }
@@ -288,7 +327,10 @@ impl<'w> ObjectUsers<'w> {
 
     /// Returns the plain bucket's keys, followed by the versioned bucket's keys.
     fn keys(&self) -> Result<Vec<Key>, AnyError> {
-        [&self.plain, &self.versioned].into_iter().flat_map(|bucket| KEYS.map(|key| Key::new(bucket, key))).collect()
+        [&self.plain, &self.versioned]
+            .into_iter()
+            .flat_map(|bucket| KEYS.map(|key| Key::new(bucket, key)))
+            .collect()
     }
 
     /// Counts and traces the result of a request. Returns `None` if a fault can explain its error.
@@ -306,14 +348,17 @@ impl<'w> ObjectUsers<'w> {
                 Ok(Some(value))
             }
             Err(error) if self.expects_faults.get() => {
-                self.shared
-                    .trace
-                    .record(operation, format_args!("{subject}: {}", error.to_string().replace('\n', "; ")));
+                self.shared.trace.record(
+                    operation,
+                    format_args!("{subject}: {}", error.to_string().replace('\n', "; ")),
+                );
                 Ok(None)
             }
-            Err(error) => {
-                Err(Failure::liveness(WORKS_AFTER_FAULTS, format!("{operation} of {subject}: {error}")).into())
-            }
+            Err(error) => Err(Failure::liveness(
+                WORKS_AFTER_FAULTS,
+                format!("{operation} of {subject}: {error}"),
+            )
+            .into()),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! A client that is suspended mid-request until the cluster has forgotten its requests.
 //!
-//! The client sends requests of every kind, and their replies are lost. Another client then overwrites each of their
-//! changes. When the first client wakes up and retries, the later changes must survive. The oracle does not track these files.
+//! The client sends requests of every kind, and their replies are lost. Another client then
+//! overwrites each of their changes. When the first client wakes up and retries, the later changes
+//! must survive. The oracle does not track these files.
 
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::fault::{Fault, FaultKind};
@@ -11,7 +12,8 @@ use crate::workload::checked_user::{CHUNK_BYTES, CheckedUser};
 use crate::workload::content::Content;
 use crate::workload::planned_commit::PlannedCommit;
 use dfs_client::{
-    ChunkSize, Client, ClientError, ErrorKind, FileName, Replace, Revision, StageRequest, UploadRequest, WallTime,
+    ChunkSize, Client, ClientError, ErrorKind, FileName, Replace, Revision, StageRequest,
+    UploadRequest, WallTime,
 };
 use dfs_core::refusal::Refusal;
 use dfs_core::settings::{SettingChange, SettingKey};
@@ -24,7 +26,8 @@ pub const LATE_RETRIES_CHANGE_NOTHING: &str = "late-retries-change-nothing";
 
 /// Head starts of the uploads before replies begin to be lost, in milliseconds.
 ///
-/// The values are less than a round trip apart, so some uploads of each kind lose exactly the reply to their commit.
+/// The values are less than a round trip apart, so some uploads of each kind lose exactly the reply
+/// to their commit.
 const HEAD_STARTS_MS: [u64; 16] = [3, 6, 9, 12, 15, 18, 22, 26, 30, 35, 40, 45, 50, 56, 63, 70];
 /// Time to prepare all requests.
 const PREPARATION: Duration = Duration::from_secs(5);
@@ -71,7 +74,8 @@ struct SleepingRequest<'w> {
     kind: RequestKind,
     name: FileName,
     running: MaybeDone<LocalBoxFuture<'w, Result<(), ClientError>>>,
-    /// The target's state after the other client overwrote it. Set only if the request was executed and its reply was lost.
+    /// The target's state after the other client overwrote it. Set only if the request was executed
+    /// and its reply was lost.
     expected_state: Option<Observation>,
 }
 
@@ -97,16 +101,28 @@ impl<'w> Sleeper<'w> {
         write(client, &source, SMALL_BYTES, Replace::Any).await?;
         let prepared_requests = prepare_requests(client).await?;
 
-        // Let the client connect and learn the cluster time now, so that the requests need no extra round trips.
-        user.client().tree().copy(source.clone(), FileName::new("sleeper/first")?, Replace::Any).await?;
+        // Let the client connect and learn the cluster time now, so that the requests need no extra
+        // round trips.
+        user.client()
+            .tree()
+            .copy(source.clone(), FileName::new("sleeper/first")?, Replace::Any)
+            .await?;
 
-        let initial_states: Vec<Observation> = prepared_requests.iter().map(|request| request.initial_state).collect();
+        let initial_states: Vec<Observation> =
+            prepared_requests.iter().map(|request| request.initial_state).collect();
         let loss_start = Instant::now() + PREPARATION;
         let start = |PreparedRequest { kind, name, head_start, .. }| {
-            let running = send(user.client(), kind, source.clone(), name.clone(), loss_start - head_start);
-            SleepingRequest { kind, name, running: maybe_done(running.boxed_local()), expected_state: None }
+            let running =
+                send(user.client(), kind, source.clone(), name.clone(), loss_start - head_start);
+            SleepingRequest {
+                kind,
+                name,
+                running: maybe_done(running.boxed_local()),
+                expected_state: None,
+            }
         };
-        let mut sleeper = Sleeper { user, judge, requests: prepared_requests.into_iter().map(start).collect() };
+        let mut sleeper =
+            Sleeper { user, judge, requests: prepared_requests.into_iter().map(start).collect() };
 
         // Run the requests, and drop all replies from the metadata nodes after `loss_start`.
         let nodes: Vec<NodeName> = cluster.cluster.metadata.iter().map(Member::name).collect();
@@ -140,7 +156,9 @@ impl<'w> Sleeper<'w> {
 
     /// Names the request kinds that went untested: no such request was executed and lost its reply.
     pub fn untested(&self) -> Vec<String> {
-        let is_tested = |kind| self.requests.iter().any(|other| other.kind == kind && other.expected_state.is_some());
+        let is_tested = |kind| {
+            self.requests.iter().any(|other| other.kind == kind && other.expected_state.is_some())
+        };
         self.requests
             .iter()
             .filter(|request| !is_tested(request.kind))
@@ -150,7 +168,8 @@ impl<'w> Sleeper<'w> {
 
     /// Resumes the client, and runs its requests to completion.
     ///
-    /// A request that was already executed must not change anything again, and must not report a definite failure.
+    /// A request that was already executed must not change anything again, and must not report a
+    /// definite failure.
     pub async fn wake(mut self) -> Verdict {
         self.user.set_suspended(false);
         self.run().await;
@@ -170,7 +189,8 @@ impl<'w> Sleeper<'w> {
             let state = observe(self.judge.user.client(), kind, &name).await?;
             if state != expected_state || !admits_success {
                 violations.push(format!(
-                    "{kind:?} was executed, returned {result:?}, and left {state:?}; expected {expected_state:?}"
+                    "{kind:?} was executed, returned {result:?}, and left {state:?}; expected \
+                     {expected_state:?}"
                 ));
             }
         }
@@ -191,11 +211,14 @@ impl<'w> Sleeper<'w> {
 async fn prepare_requests(client: &Client) -> Result<Vec<PreparedRequest>, AnyError> {
     use RequestKind::{Copy, Delete, Edit, Move, Settings, Undelete, Upload};
 
-    let upload_kinds =
-        [SMALL_BYTES, LARGE_BYTES].map(|bytes| [Upload(bytes, Replace::Any), Upload(bytes, Replace::Append)]);
-    let uploads =
-        upload_kinds.into_iter().flatten().flat_map(|kind| HEAD_STARTS_MS.map(|head_start_ms| (kind, head_start_ms)));
-    let others = [Edit(SMALL_BYTES), Edit(LARGE_BYTES), Copy, Delete, Move, Undelete, Settings].map(|kind| (kind, 0));
+    let upload_kinds = [SMALL_BYTES, LARGE_BYTES]
+        .map(|bytes| [Upload(bytes, Replace::Any), Upload(bytes, Replace::Append)]);
+    let uploads = upload_kinds
+        .into_iter()
+        .flatten()
+        .flat_map(|kind| HEAD_STARTS_MS.map(|head_start_ms| (kind, head_start_ms)));
+    let others = [Edit(SMALL_BYTES), Edit(LARGE_BYTES), Copy, Delete, Move, Undelete, Settings]
+        .map(|kind| (kind, 0));
 
     let mut requests = Vec::new();
     for (number, (kind, head_start_ms)) in uploads.chain(others).enumerate() {
@@ -207,7 +230,12 @@ async fn prepare_requests(client: &Client) -> Result<Vec<PreparedRequest>, AnyEr
         }
 
         let initial_state = observe(client, kind, &name).await?;
-        requests.push(PreparedRequest { kind, name, head_start: Duration::from_millis(head_start_ms), initial_state });
+        requests.push(PreparedRequest {
+            kind,
+            name,
+            head_start: Duration::from_millis(head_start_ms),
+            initial_state,
+        });
     }
     Ok(requests)
 }
@@ -222,17 +250,24 @@ async fn send(
 ) -> Result<(), ClientError> {
     let timer = sleep_until(send_time);
     match kind {
-        RequestKind::Upload(bytes, replace) => timer.then(|()| write(client, &name, bytes, replace)).await,
+        RequestKind::Upload(bytes, replace) => {
+            timer.then(|()| write(client, &name, bytes, replace)).await
+        }
         RequestKind::Edit(size) => {
             let request = upload_request(&name, Replace::Append);
-            let staged = client.stage(Content::new(0, size).source(), StageRequest::from(&request)).await?;
+            let staged =
+                client.stage(Content::new(0, size).source(), StageRequest::from(&request)).await?;
             let target = CommitTarget::Path(name.into(), request.attributes.into());
-            let commit = Commit { mode: CommitMode::Append, ..Commit::whole(target, Expect::Any, size) };
+            let commit =
+                Commit { mode: CommitMode::Append, ..Commit::whole(target, Expect::Any, size) };
             timer.then(|()| PlannedCommit { commit, staged }.send(client)).await.map(drop)
         }
         RequestKind::Copy => {
             let source = client.tree().stat(source).await?;
-            timer.then(|()| client.tree().copy_revision(&source, name, Replace::Any)).await.map(drop)
+            timer
+                .then(|()| client.tree().copy_revision(&source, name, Replace::Any))
+                .await
+                .map(drop)
         }
         RequestKind::Delete => timer.then(|()| client.tree().delete(name, None)).await.map(drop),
         RequestKind::Move => {
@@ -241,7 +276,12 @@ async fn send(
             timer.then(|()| client.tree().rename(request)).await.map(drop)
         }
         RequestKind::Undelete => {
-            let request = ListDeleted { prefix: name.to_string().into(), whole_name: true, after: None, limit: 1 };
+            let request = ListDeleted {
+                prefix: name.to_string().into(),
+                whole_name: true,
+                after: None,
+                limit: 1,
+            };
             let deleted_file = client.tree().list_deleted_page(&request).await?.files.pop();
             let inode = deleted_file.ok_or(ClientError::Refused(Refusal::NotFound))?.entry.inode();
             timer.then(|()| client.tree().link(inode, name, true)).await.map(drop)
@@ -254,7 +294,11 @@ async fn send(
 }
 
 /// Reads the current state of a request's target.
-async fn observe(client: &Client, kind: RequestKind, name: &FileName) -> Result<Observation, ClientError> {
+async fn observe(
+    client: &Client,
+    kind: RequestKind,
+    name: &FileName,
+) -> Result<Observation, ClientError> {
     if kind == RequestKind::Settings {
         return Ok(Observation::Setting(client.admin().settings().await?.get(SETTING)));
     }
@@ -269,11 +313,20 @@ async fn change_setting(client: &Client, value: u64) -> Result<(), ClientError> 
     client.admin().change_settings(vec![SettingChange { key: SETTING, value }]).await.map(drop)
 }
 
-async fn write(client: &Client, name: &FileName, bytes: u64, replace: Replace) -> Result<(), ClientError> {
+async fn write(
+    client: &Client,
+    name: &FileName,
+    bytes: u64,
+    replace: Replace,
+) -> Result<(), ClientError> {
     client.upload(Content::new(0, bytes).source(), upload_request(name, replace)).await.map(drop)
 }
 
 fn upload_request(name: &FileName, replace: Replace) -> UploadRequest<'static> {
     let chunk_size = ChunkSize::try_from(CHUNK_BYTES).expect("the chunk size is valid");
-    UploadRequest { chunk_size: Some(chunk_size), replace, ..UploadRequest::new(name.clone(), WallTime(0)) }
+    UploadRequest {
+        chunk_size: Some(chunk_size),
+        replace,
+        ..UploadRequest::new(name.clone(), WallTime(0))
+    }
 }

@@ -2,7 +2,8 @@
 //!
 //! These snapshots cover the operations of all users.
 //!
-//! [`SharedTree::snapshot_step`](crate::workload::mount::SharedTree::snapshot_step) uses snapshots during the faults.
+//! [`SharedTree::snapshot_step`](crate::workload::mount::SharedTree::snapshot_step) uses snapshots
+//! during the faults.
 
 use crate::check::final_checks::until_replicated;
 use crate::check::oracle::AcknowledgedFile;
@@ -14,7 +15,9 @@ use crate::workload::checked_user::CheckedUser;
 use crate::world::random::Random;
 use dfs_client::{Client, ClientError, DownloadRequest, FileInfo, FileName, FileTarget, Rights};
 use dfs_core::id::GroupIndex;
-use dfs_core::wire::metadata::{ExtendedAttributes, FileAttributes, ListEntry, Principal, SnapshotAction};
+use dfs_core::wire::metadata::{
+    ExtendedAttributes, FileAttributes, ListEntry, Principal, SnapshotAction,
+};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -47,16 +50,25 @@ pub struct EntrySummary {
 }
 
 /// Lists a directory recursively.
-pub async fn list_recursively(client: &Client, directory: &FileName) -> Result<DirectoryListing, ClientError> {
+pub async fn list_recursively(
+    client: &Client,
+    directory: &FileName,
+) -> Result<DirectoryListing, ClientError> {
     let mut listing = client.tree().list(directory.prefix());
     let mut entries = DirectoryListing::new();
 
     while let Some(entry) = listing.next_entry().await? {
-        let (size, links) = if let ListEntry::File(file) = &entry { (file.size, file.links) } else { (0, 0) };
+        let (size, links) =
+            if let ListEntry::File(file) = &entry { (file.size, file.links) } else { (0, 0) };
         let name = entry.text().to_string()[directory.prefix().to_string().len()..].to_owned();
         entries.insert(
             name,
-            EntrySummary { attributes: entry.attributes(), extended: entry.extended().clone(), size, links },
+            EntrySummary {
+                attributes: entry.attributes(),
+                extended: entry.extended().clone(),
+                size,
+                links,
+            },
         );
     }
 
@@ -64,12 +76,19 @@ pub async fn list_recursively(client: &Client, directory: &FileName) -> Result<D
 }
 
 /// Compares two listings of a directory, and fails at the first name that differs.
-pub fn require_equal(directory: &FileName, actual: &DirectoryListing, expected: &DirectoryListing) -> Verdict {
-    let Some(name) = actual.keys().chain(expected.keys()).find(|name| actual.get(*name) != expected.get(*name)) else {
+pub fn require_equal(
+    directory: &FileName,
+    actual: &DirectoryListing,
+    expected: &DirectoryListing,
+) -> Verdict {
+    let Some(name) =
+        actual.keys().chain(expected.keys()).find(|name| actual.get(*name) != expected.get(*name))
+    else {
         return Ok(());
     };
 
-    let detail = format!("{directory}/{name} is {:?} instead of {:?}", actual.get(name), expected.get(name));
+    let detail =
+        format!("{directory}/{name} is {:?} instead of {:?}", actual.get(name), expected.get(name));
     Err(Failure::correctness(SNAPSHOTS_STAY, detail).into())
 }
 
@@ -116,11 +135,20 @@ impl<'w> SnapshotOperator<'w> {
 
             if self.snapshots.len() == SNAPSHOTS_MAX {
                 let snapshot = self.snapshots.remove(index);
-                self.judge.user.client().snapshots(None).change(&snapshot.name, SnapshotAction::Delete).await?;
+                self.judge
+                    .user
+                    .client()
+                    .snapshots(None)
+                    .change(&snapshot.name, SnapshotAction::Delete)
+                    .await?;
             }
         }
 
-        if self.random.chance(500_000) { self.take(format!("round-{number}")).await } else { Ok(()) }
+        if self.random.chance(500_000) {
+            self.take(format!("round-{number}")).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks all snapshots.
@@ -146,12 +174,14 @@ impl<'w> SnapshotOperator<'w> {
         self.judge.shared.snapshot_times.lock().push(tokio::time::Instant::now());
         client.snapshots(None).create(&name).await.map_err(|error| error.to_string())?;
 
-        // The tenant can read the file in the snapshot now. `check` verifies that the revocation ends this access.
+        // The tenant can read the file in the snapshot now. `check` verifies that the revocation
+        // ends this access.
         let lent = self.tenant.client().tree().stat(path_in_snapshot(&name, &file.name)?).await?;
         self.tenant.client().download(&lent, &DownloadRequest::default())?.read_all().await?;
         client.grants().revoke(directory, principal, Rights::ALL).await?;
 
-        let entries = list_recursively(client, &FileName::new(format!(".snapshots/{name}"))?).await?;
+        let entries =
+            list_recursively(client, &FileName::new(format!(".snapshots/{name}"))?).await?;
         self.snapshots.push(WholeSnapshot { name, entries, files, lent });
         Ok(())
     }
@@ -167,9 +197,12 @@ impl<'w> SnapshotOperator<'w> {
         let listing = list_recursively(self.judge.user.client(), &directory).await?;
         require_equal(&directory, &listing, entries)?;
 
-        // Read files that were deleted or replaced since, because the snapshot may hold the last reference to their blobs.
-        let mut old_files: Vec<_> =
-            files.iter().filter(|file| shared.oracle.acknowledged_file(&file.name).as_ref() != Some(file)).collect();
+        // Read files that were deleted or replaced since, because the snapshot may hold the last
+        // reference to their blobs.
+        let mut old_files: Vec<_> = files
+            .iter()
+            .filter(|file| shared.oracle.acknowledged_file(&file.name).as_ref() != Some(file))
+            .collect();
         let mut checked_names = Vec::new();
         while !old_files.is_empty() && checked_names.len() < FILES_READ_MAX {
             let file = old_files.swap_remove(self.random.index(old_files.len()));
@@ -185,10 +218,15 @@ impl<'w> SnapshotOperator<'w> {
 
     /// Checks that `path`, which is inside a snapshot, has the content of `file`.
     async fn check_content(&self, path: &FileName, file: &AcknowledgedFile) -> Verdict {
-        let reader = self.judge.user.client().open(path.clone(), &DownloadRequest::default()).await?;
+        let reader =
+            self.judge.user.client().open(path.clone(), &DownloadRequest::default()).await?;
         let info = FileInfo { name: file.name.clone(), ..reader.file().clone() };
-        let (id, content) =
-            self.judge.shared.oracle.content_of(&info).map_err(|error| Failure::correctness(SNAPSHOTS_STAY, error))?;
+        let (id, content) = self
+            .judge
+            .shared
+            .oracle
+            .content_of(&info)
+            .map_err(|error| Failure::correctness(SNAPSHOTS_STAY, error))?;
 
         let mut checker = content.checker();
         checker.read(reader).await?;
@@ -208,12 +246,19 @@ impl<'w> SnapshotOperator<'w> {
             || tree.locate_page(file.inode, blob, GroupIndex(0)).await.is_ok();
 
         self.judge.shared.tally.checked(SNAPSHOTS_NEED_GRANTS, 1);
-        if is_served { Err(Failure::correctness(SNAPSHOTS_NEED_GRANTS, &file.name).into()) } else { Ok(()) }
+        if is_served {
+            Err(Failure::correctness(SNAPSHOTS_NEED_GRANTS, &file.name).into())
+        } else {
+            Ok(())
+        }
     }
 }
 
 /// Returns the path of `name` inside a snapshot of the whole tree.
-fn path_in_snapshot(snapshot: &str, name: &FileName) -> Result<FileName, dfs_core::name::InvalidName> {
+fn path_in_snapshot(
+    snapshot: &str,
+    name: &FileName,
+) -> Result<FileName, dfs_core::name::InvalidName> {
     FileName::new(format!(".snapshots/{snapshot}/{name}"))
 }
 
@@ -238,7 +283,11 @@ pub async fn delete_all(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Ve
     loop {
         cluster.check_invariants(&judge.shared.oracle, InspectionDepth::Changes)?;
         let leftovers = cluster.newest_state().map(|state| {
-            (state.tables.past_rows.len(), state.tables.past_uses.len(), *state.tables.counters.snapshot_bytes)
+            (
+                state.tables.past_rows.len(),
+                state.tables.past_uses.len(),
+                *state.tables.counters.snapshot_bytes,
+            )
         });
 
         if leftovers == Some((0, 0, 0)) {
@@ -246,7 +295,8 @@ pub async fn delete_all(cluster: &mut TestCluster, judge: CheckedUser<'_>) -> Ve
             return Ok(());
         }
         if start.elapsed() > DELETION_TIMEOUT {
-            let detail = format!("these numbers of rows, blob references and bytes remain: {leftovers:?}");
+            let detail =
+                format!("these numbers of rows, blob references and bytes remain: {leftovers:?}");
             return Err(Failure::liveness(SNAPSHOTS_LEAVE_NOTHING, detail).into());
         }
 

@@ -1,13 +1,16 @@
 //! Tenants: users without administrator rights, who test access control and quotas.
 //!
-//! They work in a few directories, whose grants, quotas and locations an administrator keeps changing.
+//! They work in a few directories, whose grants, quotas and locations an administrator keeps
+//! changing.
 //!
-//! There are two top-level directories, the *areas*. Each has two subdirectories, the *rooms*, which have quotas and contain the files. A *slot* is a path at which a room can be. The administrator swaps
-//! rooms between slots, even across areas, so that a path gets different grants and a directory gets a different parent.
+//! There are two top-level directories, the *areas*. Each has two subdirectories, the *rooms*,
+//! which have quotas and contain the files. A *slot* is a path at which a room can be. The
+//! administrator swaps rooms between slots, even across areas, so that a path gets different grants
+//! and a directory gets a different parent.
 //!
-//! The owner has all rights on both areas. The guest and the intruder send raw requests of every kind, regardless of their current rights.
-//! They know all names and ids, and steal the owner's secrets. At some point the guest is locked out.
-//! [`model`] checks every reply.
+//! The owner has all rights on both areas. The guest and the intruder send raw requests of every
+//! kind, regardless of their current rights. They know all names and ids, and steal the owner's
+//! secrets. At some point the guest is locked out. [`model`] checks every reply.
 
 mod administration;
 mod crowd;
@@ -58,7 +61,8 @@ pub const TENANTS: [&str; 3] = [OWNER, GUEST, INTRUDER];
 pub struct Pace {
     /// Maximum pause between two steps of a tenant or of the administrator.
     pub pause: Duration,
-    /// Probability of each rare event (a crowd of uploads, a lock-out) per administrator step, in parts per million.
+    /// Probability of each rare event (a crowd of uploads, a lock-out) per administrator step, in
+    /// parts per million.
     pub rare_ppm: u32,
 }
 
@@ -73,7 +77,8 @@ pub struct Tenants<'w> {
     model: RefCell<RightsModel>,
     /// The files whose creation was acknowledged.
     files: RefCell<Vec<StoredFile>>,
-    /// Each room's maximum usage: its quota, or its usage when the quota was set if that was higher.
+    /// Each room's maximum usage: its quota, or its usage when the quota was set if that was
+    /// higher.
     ceilings: RefCell<[QuotaAmount; ROOMS]>,
     /// The tokens and the request that the guest prepared before it was locked out.
     leftovers: OnceCell<Leftovers>,
@@ -85,7 +90,11 @@ impl<'w> Tenants<'w> {
     /// Adds the users, and creates their directories with some grants and files.
     ///
     /// The last entries of `users` must be the [`TENANTS`].
-    pub async fn start(admin: CheckedUser<'w>, users: &[&'w User], random: &mut Random) -> Result<Self, AnyError> {
+    pub async fn start(
+        admin: CheckedUser<'w>,
+        users: &[&'w User],
+        random: &mut Random,
+    ) -> Result<Self, AnyError> {
         let mut tenants = Tenants {
             admin: admin.user,
             users: users[users.len() - TENANTS.len()..].to_vec(),
@@ -108,14 +117,18 @@ impl<'w> Tenants<'w> {
 
     /// Runs the tenants and the administrator until `gate` stops the work.
     ///
-    /// No request is in flight while the gate is closed, so a metadata recovery loses none of their changes.
+    /// No request is in flight while the gate is closed, so a metadata recovery loses none of their
+    /// changes.
     pub async fn run(&self, mut random: Random, gate: &WorkGate, pace: Pace) -> Verdict {
         // `None` stands for the administrator.
         let actors = TENANTS.map(Some).into_iter().chain([None]).map(|name| {
             let mut random = random.fork();
             gate.work(async move {
                 loop {
-                    gate.rest(Duration::from_millis(random.within(0..=pace.pause.as_millis() as u64))).await;
+                    gate.rest(Duration::from_millis(
+                        random.within(0..=pace.pause.as_millis() as u64),
+                    ))
+                    .await;
                     if gate.is_over.get() {
                         return Verdict::Ok(());
                     }
@@ -142,7 +155,10 @@ impl<'w> Tenants<'w> {
     }
 
     fn tenant(&self, name: &'static str) -> Tenant<'_> {
-        let index = TENANTS.iter().position(|tenant| *tenant == name).expect("this is the name of a tenant");
+        let index = TENANTS
+            .iter()
+            .position(|tenant| *tenant == name)
+            .expect("this is the name of a tenant");
         Tenant { name, user: self.users[index], all: self }
     }
 

@@ -1,4 +1,5 @@
-//! The wall clock of a simulated machine. It shows the virtual time plus an adjustable error, the skew.
+//! The wall clock of a simulated machine. It shows the virtual time plus an adjustable error, the
+//! skew.
 
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_transport::world::WallClock;
@@ -14,7 +15,8 @@ pub const EPOCH: WallTime = WallTime(1_767_225_600_000);
 pub struct SimWallClock {
     start: Instant,
     skew_ms: Arc<AtomicI64>,
-    /// Time that was skipped instead of simulated. Unlike the skew it counts as correct time, so resetting the skew keeps it.
+    /// Time that was skipped instead of simulated. Unlike the skew it counts as correct time, so
+    /// resetting the skew keeps it.
     skipped_ms: Arc<AtomicU64>,
 }
 

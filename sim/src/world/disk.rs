@@ -1,12 +1,12 @@
 //! The simulated disk: a data directory that keeps synced data when its machine crashes.
 //!
-//! The disk stores two versions of each file, as written and as last synced, divided into pages. File names also have a
-//! written and a synced version. A power cut keeps, loses or tears each unsynced page, and keeps only the first few
-//! unsynced name changes of each directory. A process crash loses nothing. After either kind of crash, all operations on
-//! older handles fail.
+//! The disk stores two versions of each file, as written and as last synced, divided into pages.
+//! File names also have a written and a synced version. A power cut keeps, loses or tears each
+//! unsynced page, and keeps only the first few unsynced name changes of each directory. A process
+//! crash loses nothing. After either kind of crash, all operations on older handles fail.
 //!
-//! Tests can also make operations fail or return too little data (`fault`), flip stored bits (`rot`), and make pages
-//! unreadable (`defect`).
+//! Tests can also make operations fail or return too little data (`fault`), flip stored bits
+//! (`rot`), and make pages unreadable (`defect`).
 
 mod copy;
 mod defect;
@@ -68,7 +68,14 @@ impl SimDisk {
 
     fn with_names(capacity_bytes: u64, seed: Seed, names: Names) -> SimDisk {
         let faults = FaultInjector::new(seed);
-        let state = DiskState { incarnation: 0, locked: false, capacity_bytes, keeps_holes: false, faults, names };
+        let state = DiskState {
+            incarnation: 0,
+            locked: false,
+            capacity_bytes,
+            keeps_holes: false,
+            faults,
+            names,
+        };
         SimDisk(Arc::new(Mutex::new(state)))
     }
 
@@ -131,8 +138,11 @@ fn stopped() -> io::Error {
 
 impl DiskState {
     fn available_bytes(&self) -> u64 {
-        let used_bytes: u64 =
-            self.names.files().map(|(_, content)| content.lock().allocated_pages() * PAGE_BYTES).sum();
+        let used_bytes: u64 = self
+            .names
+            .files()
+            .map(|(_, content)| content.lock().allocated_pages() * PAGE_BYTES)
+            .sum();
         self.capacity_bytes.saturating_sub(used_bytes)
     }
 }
@@ -154,7 +164,9 @@ impl Disk for Mount {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.alive()?;
         let content = match state.names.file(path) {
-            Err(error) if create && error.kind() == io::ErrorKind::NotFound => state.names.create_file(path)?,
+            Err(error) if create && error.kind() == io::ErrorKind::NotFound => {
+                state.names.create_file(path)?
+            }
             other => other?,
         };
 
@@ -183,7 +195,10 @@ impl Disk for Mount {
 
     fn space(&self) -> io::Result<DiskSpace> {
         let state = self.alive()?;
-        Ok(DiskSpace { capacity_bytes: state.capacity_bytes, available_bytes: state.available_bytes() })
+        Ok(DiskSpace {
+            capacity_bytes: state.capacity_bytes,
+            available_bytes: state.available_bytes(),
+        })
     }
 
     fn lock(&self) -> io::Result<DiskLock> {

@@ -1,14 +1,17 @@
 //! Simulated key-value stores, which replace fjall because it needs threads and real files.
 //!
-//! A store consists of its durable content and the batches that were committed later. A power cut keeps only the first
-//! few of those batches, as a journal does. A process crash keeps all of them. After either kind of crash, all
-//! operations on older handles fail. Creating or removing a store is durable at once.
+//! A store consists of its durable content and the batches that were committed later. A power cut
+//! keeps only the first few of those batches, as a journal does. A process crash keeps all of them.
+//! After either kind of crash, all operations on older handles fail. Creating or removing a store
+//! is durable at once.
 
 mod table;
 
 use crate::world::disk::Crash;
 use crate::world::random::Random;
-use dfs_engine::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pairs};
+use dfs_engine::key_value::{
+    Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pairs,
+};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -54,7 +57,8 @@ impl ModelStores {
         state.incarnation += 1;
 
         for store in state.stores.values_mut() {
-            // Move the surviving data to a new table. Older handles keep the old table, which fails from now on.
+            // Move the surviving data to a new table. Older handles keep the old table, which fails
+            // from now on.
             let survivor = {
                 let mut old_table = store.table.lock();
                 let pending_batches = old_table.pending_batches();
@@ -97,7 +101,10 @@ impl ModelStores {
 
     /// Returns new stores with a copy of the durable content of these stores.
     pub fn durable_copy(&self) -> ModelStores {
-        ModelStores(Arc::new(Mutex::new(StoresState { incarnation: 0, stores: self.durable_copies() })))
+        ModelStores(Arc::new(Mutex::new(StoresState {
+            incarnation: 0,
+            stores: self.durable_copies(),
+        })))
     }
 
     fn durable_copies(&self) -> BTreeMap<String, StoreEntry> {
@@ -197,11 +204,20 @@ impl KeyValueView for OpenStore {
         Ok(self.table.lock().alive()?.get(None, key))
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError> {
         Ok(self.table.lock().alive()?.scan(None, start, end, limit))
     }
 
-    fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<(Vec<u8>, Vec<u8>)>, KeyValueError> {
+    fn last(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+    ) -> Result<Option<(Vec<u8>, Vec<u8>)>, KeyValueError> {
         Ok(self.table.lock().alive()?.last(None, start, end))
     }
 }
@@ -260,11 +276,20 @@ impl KeyValueView for Snapshot {
         Ok(self.table()?.get(Some(self.version), key))
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError> {
         Ok(self.table()?.scan(Some(self.version), start, end, limit))
     }
 
-    fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<(Vec<u8>, Vec<u8>)>, KeyValueError> {
+    fn last(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+    ) -> Result<Option<(Vec<u8>, Vec<u8>)>, KeyValueError> {
         Ok(self.table()?.last(Some(self.version), start, end))
     }
 }

@@ -1,9 +1,10 @@
 //! The simulated network: UDP between machines.
 //!
-//! Links delay, queue, lose, duplicate and reorder packets, and can be cut. A single task, the pump, delivers each
-//! packet at its arrival time. Each boot of a machine gets a [`Host`], through which it binds sockets. When a node is
-//! killed, its host is fenced: all its sockets are removed at once, so that destructors cannot send. Packets to an
-//! unbound address are lost silently. Every packet is traced with its bytes.
+//! Links delay, queue, lose, duplicate and reorder packets, and can be cut. A single task, the
+//! pump, delivers each packet at its arrival time. Each boot of a machine gets a [`Host`], through
+//! which it binds sockets. When a node is killed, its host is fenced: all its sockets are removed
+//! at once, so that destructors cannot send. Packets to an unbound address are lost silently. Every
+//! packet is traced with its bytes.
 
 mod link;
 mod socket;
@@ -31,7 +32,8 @@ use tokio::time::{Instant, sleep_until};
 /// The first port that is assigned to sockets that ask for any free port (port 0).
 const FIRST_EPHEMERAL_PORT: u16 = 49_152;
 
-/// Size of a socket's receive buffer, in payload bytes. Packets that do not fit are dropped, as by a real kernel.
+/// Size of a socket's receive buffer, in payload bytes. Packets that do not fit are dropped, as by
+/// a real kernel.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 /// A simulated network. All clones refer to the same network.
@@ -57,7 +59,8 @@ struct NetworkState {
     default_link: Link,
     /// Link settings for single directions. They take precedence over `links_of`.
     links: BTreeMap<Direction, Link>,
-    /// Link settings for all links of a machine. If both ends have one, the sender's setting applies.
+    /// Link settings for all links of a machine. If both ends have one, the sender's setting
+    /// applies.
     links_of: BTreeMap<IpAddr, Link>,
     wires: BTreeMap<Direction, Wire>,
     cuts: BTreeSet<Direction>,
@@ -110,8 +113,12 @@ impl SimNetwork {
         };
 
         let start = trace.start();
-        let network =
-            SimNetwork(Arc::new(NetworkShared { trace, start, arrivals: Notify::new(), state: Mutex::new(state) }));
+        let network = SimNetwork(Arc::new(NetworkShared {
+            trace,
+            start,
+            arrivals: Notify::new(),
+            state: Mutex::new(state),
+        }));
 
         scope.spawn_request(network.clone().pump());
         network
@@ -217,8 +224,12 @@ impl SimNetwork {
 
         let earliest_arrival = state.earliest_arrival();
         for payload in transmit.contents.chunks(segment_bytes) {
-            let packet =
-                Packet { from: port.address, to: transmit.destination, ecn: transmit.ecn, payload: payload.into() };
+            let packet = Packet {
+                from: port.address,
+                to: transmit.destination,
+                ecn: transmit.ecn,
+                payload: payload.into(),
+            };
             let fate = state.send(packet, now);
             self.0.trace.packet(fate, port.address, transmit.destination, payload.len(), payload);
         }
@@ -239,7 +250,8 @@ impl SimNetwork {
                 None => schedule_changed.await,
                 Some(next_arrival) => {
                     timer.as_mut().reset(self.0.start + next_arrival);
-                    // Use `biased`, so that the run does not depend on the random choice of `select!`.
+                    // Use `biased`, so that the run does not depend on the random choice of
+                    // `select!`.
                     tokio::select! {
                         biased;
                         () = schedule_changed => {}
@@ -293,7 +305,9 @@ impl NetworkState {
     }
 
     fn is_cut(&self, (from, to): Direction) -> bool {
-        self.cuts.contains(&(from, to)) || self.unplugged.contains(&from) || self.unplugged.contains(&to)
+        self.cuts.contains(&(from, to))
+            || self.unplugged.contains(&from)
+            || self.unplugged.contains(&to)
     }
 
     /// Returns the earliest arrival time of any packet in flight.
@@ -325,12 +339,19 @@ impl NetworkState {
         self.statistics.sent_bytes += packet.payload.len() as u64;
 
         let (wire, link) = self.route(direction);
-        let fate = self.wires.entry(wire).or_default().carry(&link, now, packet.payload.len(), &mut self.random);
+        let fate = self.wires.entry(wire).or_default().carry(
+            &link,
+            now,
+            packet.payload.len(),
+            &mut self.random,
+        );
 
-        // A QUIC packet sets at least one of its first two bits (RFC 9000, section 17). Any other datagram is a fragment of a large packet.
+        // A QUIC packet sets at least one of its first two bits (RFC 9000, section 17). Any other
+        // datagram is a fragment of a large packet.
         let is_piece = packet.payload.first().is_some_and(|first| *first < 0x40);
         self.statistics.pieces += u64::from(is_piece);
-        self.statistics.disturbed_pieces += u64::from(is_piece && !matches!(fate, Fate::Arrives { again: None, .. }));
+        self.statistics.disturbed_pieces +=
+            u64::from(is_piece && !matches!(fate, Fate::Arrives { again: None, .. }));
 
         let is_blocked_by_firewall = is_piece && link.passes_only_quic;
         if is_blocked_by_firewall || self.is_cut(direction) {
@@ -394,7 +415,8 @@ impl fmt::Display for LinkText {
             None => f.write_str("as before"),
             Some(Link { delay, bandwidth, loss_ppm, duplicate_ppm, reorder_ppm, .. }) => write!(
                 f,
-                "{delay:?}, {bandwidth} B/s, loses {loss_ppm}, repeats {duplicate_ppm}, reorders {reorder_ppm} ppm"
+                "{delay:?}, {bandwidth} B/s, loses {loss_ppm}, repeats {duplicate_ppm}, reorders \
+                 {reorder_ppm} ppm"
             ),
         }
     }
@@ -406,7 +428,8 @@ pub struct Host {
     network: SimNetwork,
     address: IpAddr,
     fenced: Arc<AtomicBool>,
-    /// The ports that this boot has bound. Other processes may bind other ports at the same address.
+    /// The ports that this boot has bound. Other processes may bind other ports at the same
+    /// address.
     bound: Arc<Mutex<Vec<Weak<Port>>>>,
 }
 
@@ -435,7 +458,8 @@ impl Network for Host {
         }
 
         let mut state = self.network.state();
-        let number = if address.port() == 0 { state.any_port(self.address) } else { address.port() };
+        let number =
+            if address.port() == 0 { state.any_port(self.address) } else { address.port() };
         let address = SocketAddr::new(self.address, number);
         if state.ports.contains_key(&address) {
             return Err(io::ErrorKind::AddrInUse.into());

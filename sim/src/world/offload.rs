@@ -1,8 +1,8 @@
 //! Blocking work, such as disk access, on virtual time.
 //!
-//! Each job is a task that waits, runs the job, waits again and then delivers the result. The first wait gives the node
-//! time to collect several writes in one batch. The second wait leaves time for a crash between a write and its
-//! completion. If the node is killed meanwhile, the result is lost.
+//! Each job is a task that waits, runs the job, waits again and then delivers the result. The first
+//! wait gives the node time to collect several writes in one batch. The second wait leaves time for
+//! a crash between a write and its completion. If the node is killed meanwhile, the result is lost.
 
 use crate::world::disk::SimDisk;
 use crate::world::random::{Random, Seed};
@@ -32,14 +32,26 @@ pub struct WorkDelays {
 impl Default for WorkDelays {
     /// Returns the delays of a solid-state disk that rarely stalls.
     fn default() -> WorkDelays {
-        WorkDelays { before_ms_min: 0, before_ms_max: 1, after_ms_max: 2, stall_ppm: 500, stall_ms_max: 60 }
+        WorkDelays {
+            before_ms_min: 0,
+            before_ms_max: 1,
+            after_ms_max: 2,
+            stall_ppm: 500,
+            stall_ms_max: 60,
+        }
     }
 }
 
 impl WorkDelays {
     /// Returns the delays of a shared, overloaded disk: 20 to 80 ms per job.
     pub fn slow() -> WorkDelays {
-        WorkDelays { before_ms_min: 20, before_ms_max: 50, after_ms_max: 30, stall_ppm: 1_000, stall_ms_max: 500 }
+        WorkDelays {
+            before_ms_min: 20,
+            before_ms_max: 50,
+            after_ms_max: 30,
+            stall_ppm: 1_000,
+            stall_ms_max: 500,
+        }
     }
 
     /// Returns the delays of a failing disk: most jobs are fast, some take seconds.
@@ -66,7 +78,12 @@ struct OffloadState {
 impl SimOffload {
     /// Creates a simulated worker pool. `seed` determines the random delays.
     pub fn new(seed: Seed, delays: WorkDelays) -> SimOffload {
-        SimOffload(Arc::new(Mutex::new(OffloadState { random: seed.random(), delays, disk: None, most_queued: 0 })))
+        SimOffload(Arc::new(Mutex::new(OffloadState {
+            random: seed.random(),
+            delays,
+            disk: None,
+            most_queued: 0,
+        })))
     }
 
     /// Sets the disk that the jobs use. Its fsync times are added to each job's random delays.
@@ -164,7 +181,8 @@ struct QueuedJobs {
 
 impl WorkerQueue for QueuedJobs {
     fn post(&self, job: Job) {
-        // Sending fails if the node was killed. The job is then dropped, which its submitter sees as an error.
+        // Sending fails if the node was killed. The job is then dropped, which its submitter sees
+        // as an error.
         if self.jobs.send(job).is_ok() {
             let queue_length = self.queued.fetch_add(1, Ordering::Relaxed) + 1;
             let mut state = self.offload.state();
@@ -232,7 +250,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_disk_delays_every_job_and_a_stalling_one_a_few() {
-        let offload = SimOffload::new(Seed::new(1), WorkDelays { stall_ppm: 0, ..WorkDelays::slow() });
+        let offload =
+            SimOffload::new(Seed::new(1), WorkDelays { stall_ppm: 0, ..WorkDelays::slow() });
         let scope = Scope::new("test", Arc::new(offload.clone()));
         let time_one_job = async || {
             let start = Instant::now();
@@ -258,7 +277,10 @@ mod tests {
         let disk = SimDisk::new(Seed::new(1));
         let file = disk.mount().open("file", true).unwrap();
         let delays = WorkDelays { stall_ppm: 0, ..WorkDelays::default() };
-        let scope = Scope::new("test", Arc::new(SimOffload::new(Seed::new(1), delays).with_disk(disk.clone())));
+        let scope = Scope::new(
+            "test",
+            Arc::new(SimOffload::new(Seed::new(1), delays).with_disk(disk.clone())),
+        );
         disk.set_sync_time(Duration::from_millis(600));
 
         for (syncs, expected_ms) in [(0, 0..=3), (1, 600..=603), (2, 1200..=1203)] {
@@ -270,7 +292,11 @@ mod tests {
                 }
             };
             scope.blocking(job).await.unwrap();
-            assert!(expected_ms.contains(&start.elapsed().as_millis()), "{syncs} take {:?}", start.elapsed());
+            assert!(
+                expected_ms.contains(&start.elapsed().as_millis()),
+                "{syncs} take {:?}",
+                start.elapsed()
+            );
         }
     }
 

@@ -1,7 +1,7 @@
 //! Seeded random numbers: everything that is random in a simulation follows from one number.
 //!
-//! Each part of the simulation gets its own [`Seed`], derived from a label. When one part draws more numbers than
-//! before, the others still draw the same ones.
+//! Each part of the simulation gets its own [`Seed`], derived from a label. When one part draws
+//! more numbers than before, the others still draw the same ones.
 
 use dfs_transport::world::EntropySource;
 use parking_lot::Mutex;
@@ -57,7 +57,8 @@ impl Random {
         }
     }
 
-    /// Returns true with a probability of `ppm` parts per million. Draws no number if `ppm` is zero.
+    /// Returns true with a probability of `ppm` parts per million. Draws no number if `ppm` is
+    /// zero.
     pub fn chance(&mut self, ppm: u32) -> bool {
         ppm > 0 && self.number() % PARTS < u64::from(ppm)
     }
@@ -116,7 +117,11 @@ mod tests {
     fn draws_stay_within_their_range() {
         let mut random = Seed::new(1).random();
         let numbers: Vec<u64> = (0..1000).map(|_| random.within(3..=5)).collect();
-        assert!(numbers.iter().all(|number| (3..=5).contains(number)) && numbers.contains(&3) && numbers.contains(&5));
+        assert!(
+            numbers.iter().all(|number| (3..=5).contains(number))
+                && numbers.contains(&3)
+                && numbers.contains(&5)
+        );
         assert!(!(0..1000).any(|_| random.chance(0)));
         assert!((0..1000).all(|_| random.chance(1_000_000)));
         random.within(0..=u64::MAX);

@@ -1,11 +1,11 @@
 //! The trace: a log of all events of a run, and a hash over it.
 //!
-//! Two runs are equal if their hashes are equal. The hash covers the time, kind and text of every event and the bytes
-//! of every packet, so even different ciphertext is noticed. The nodes' log lines are part of the trace, but not of
-//! the hash, so the log level does not matter.
+//! Two runs are equal if their hashes are equal. The hash covers the time, kind and text of every
+//! event and the bytes of every packet, so even different ciphertext is noticed. The nodes' log
+//! lines are part of the trace, but not of the hash, so the log level does not matter.
 //!
-//! The latest lines stay in memory, to show what preceded a failure. Packets, by far the most frequent events, are
-//! written as lines only to a [`TraceReader`] that asks for them.
+//! The latest lines stay in memory, to show what preceded a failure. Packets, by far the most
+//! frequent events, are written as lines only to a [`TraceReader`] that asks for them.
 
 mod filter;
 mod line;
@@ -75,7 +75,11 @@ impl Trace {
     /// Creates an empty trace. Its time starts now.
     pub fn new(reader: Option<TraceReader>) -> Trace {
         let log = TraceLog { hash: Sha256::new(), events: 0, latest: VecDeque::new(), reader };
-        Trace(Arc::new(TraceShared { start: Instant::now(), virtual_us: AtomicU64::new(0), log: Mutex::new(log) }))
+        Trace(Arc::new(TraceShared {
+            start: Instant::now(),
+            virtual_us: AtomicU64::new(0),
+            log: Mutex::new(log),
+        }))
     }
 
     /// Records an event. The event is attributed to the node whose task is running.
@@ -95,7 +99,14 @@ impl Trace {
     /// Records what happened to a packet whose length is `bytes`.
     ///
     /// `payload` is empty if it was already recorded when the packet was sent.
-    pub fn packet(&self, fate: &str, from: SocketAddr, to: SocketAddr, bytes: usize, payload: &[u8]) {
+    pub fn packet(
+        &self,
+        fate: &str,
+        from: SocketAddr,
+        to: SocketAddr,
+        bytes: usize,
+        payload: &[u8],
+    ) {
         let time = self.tick();
         let mut log = self.lock();
         log.count(PACKET, time, fate);
@@ -103,7 +114,8 @@ impl Trace {
         log.hash_address(to);
         log.hash.update((bytes as u64).to_le_bytes());
 
-        // Hash only the payload's CRC, which is enough to detect differences and ten times as fast as SHA-256.
+        // Hash only the payload's CRC, which is enough to detect differences and ten times as fast
+        // as SHA-256.
         let checksum = crc32c(payload);
         log.hash.update(checksum.to_le_bytes());
 
@@ -115,7 +127,12 @@ impl Trace {
                 text.push_str(&format!(" {checksum:08x}"));
             }
             let scope = Scope::current();
-            reader.read(&TraceLine { time, node: node_name(scope.as_ref()), kind: fate, text: &text });
+            reader.read(&TraceLine {
+                time,
+                node: node_name(scope.as_ref()),
+                kind: fate,
+                text: &text,
+            });
         }
     }
 
@@ -205,7 +222,8 @@ impl TraceLog {
 impl TraceReader {
     /// Writes a line to `sink` if it matches the filter.
     ///
-    /// After a write error, all later lines are silently dropped, because a reader must not affect the run.
+    /// After a write error, all later lines are silently dropped, because a reader must not affect
+    /// the run.
     fn read(&mut self, line: &TraceLine<'_>) {
         if self.filter.matches(line) && self.sink.write_all(line.to_string().as_bytes()).is_err() {
             self.sink = Box::new(io::sink());

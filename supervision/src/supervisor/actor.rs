@@ -1,6 +1,7 @@
 //! The supervisor's actor. It owns the children, and decides what happens when one fails.
 //!
-//! Each back-off timer is a task in the tree's scope, so it delays no other child, and ends with that scope.
+//! Each back-off timer is a task in the tree's scope, so it delays no other child, and ends with
+//! that scope.
 
 use super::{Child, GaveUp, Intensity, STOP_WITHIN, Strategy, Tree, TreeStatus, reason};
 use crate::slot::ActorSlot;
@@ -114,7 +115,9 @@ impl Actor for SupervisorActor {
                 drop(last_state);
                 (cell, reason.unwrap_or_else(|| "stopped".into()))
             }
-            SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => return Ok(()),
+            SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => {
+                return Ok(());
+            }
         };
 
         Ok(state.handle_exit(&cell, reason, &me).await?)
@@ -132,8 +135,16 @@ impl SupervisorState {
         let budget = RestartBudget::new(intensity);
         status.clear();
 
-        let mut state =
-            SupervisorState { tree_name, strategy, intensity, budget, scope, report, status, entries: Vec::new() };
+        let mut state = SupervisorState {
+            tree_name,
+            strategy,
+            intensity,
+            budget,
+            scope,
+            report,
+            status,
+            entries: Vec::new(),
+        };
         for child in children {
             state.push(child);
         }
@@ -146,7 +157,9 @@ impl SupervisorState {
     }
 
     async fn remove(&mut self, name: &str) {
-        let Some(index) = self.entries.iter().position(|entry| entry.child.name == name) else { return };
+        let Some(index) = self.entries.iter().position(|entry| entry.child.name == name) else {
+            return;
+        };
 
         self.stop_child(index).await;
         self.entries.remove(index);
@@ -158,7 +171,9 @@ impl SupervisorState {
         for index in 0..self.entries.len() {
             match self.entries[index].state {
                 ChildState::Stopped => {}
-                ChildState::BackingOff { until, .. } if until <= Instant::now() => self.status.restarted(index),
+                ChildState::BackingOff { until, .. } if until <= Instant::now() => {
+                    self.status.restarted(index)
+                }
                 ChildState::BackingOff { .. } | ChildState::Running(_) => continue,
             }
 
@@ -167,7 +182,8 @@ impl SupervisorState {
         Ok(())
     }
 
-    /// Starts one child. If that fails, schedules a retry, or gives up if the child has no back-off.
+    /// Starts one child. If that fails, schedules a retry, or gives up if the child has no
+    /// back-off.
     async fn start_child(&mut self, index: usize, me: &SupervisorRef) -> Result<(), GaveUp> {
         let entry = &mut self.entries[index];
         let scope = self.scope.with_new_owner();
@@ -191,7 +207,12 @@ impl SupervisorState {
     }
 
     /// Restarts a child that exited unexpectedly, either at once or after its back-off.
-    async fn handle_exit(&mut self, cell: &ActorCell, reason: String, me: &SupervisorRef) -> Result<(), GaveUp> {
+    async fn handle_exit(
+        &mut self,
+        cell: &ActorCell,
+        reason: String,
+        me: &SupervisorRef,
+    ) -> Result<(), GaveUp> {
         // Ignore a child that this supervisor stopped itself: it is no longer listed as running.
         let Some((index, child)) = self.find_running(cell) else { return Ok(()) };
         let uptime = child.started_at.elapsed();
@@ -210,19 +231,34 @@ impl SupervisorState {
 
     fn find_running(&self, cell: &ActorCell) -> Option<(usize, &RunningChild)> {
         self.entries.iter().enumerate().find_map(|(index, entry)| match &entry.state {
-            ChildState::Running(running) if running.cell.get_id() == cell.get_id() => Some((index, running)),
+            ChildState::Running(running) if running.cell.get_id() == cell.get_id() => {
+                Some((index, running))
+            }
             _ => None,
         })
     }
 
-    /// Schedules the restart of a child that failed after `uptime`. Returns false if the child has no back-off.
-    fn back_off(&mut self, index: usize, uptime: Duration, reason: &str, me: &SupervisorRef) -> bool {
+    /// Schedules the restart of a child that failed after `uptime`. Returns false if the child has
+    /// no back-off.
+    fn back_off(
+        &mut self,
+        index: usize,
+        uptime: Duration,
+        reason: &str,
+        me: &SupervisorRef,
+    ) -> bool {
         let ChildEntry { child, state } = &mut self.entries[index];
         let Some(pauses) = &mut child.pauses else { return false };
 
         let pause = pauses.after_failure(uptime);
         let pause_ms = whole_milliseconds(pause);
-        tracing::warn!(tree = self.tree_name, child = child.name, reason, pause_ms, "restarting a failed actor");
+        tracing::warn!(
+            tree = self.tree_name,
+            child = child.name,
+            reason,
+            pause_ms,
+            "restarting a failed actor"
+        );
 
         let until = Instant::now() + pause;
         let supervisor = me.clone();
@@ -236,11 +272,18 @@ impl SupervisorState {
     }
 
     /// Restarts a failed child according to the strategy, or gives up if the budget is used up.
-    async fn restart_at_once(&mut self, index: usize, reason: String, me: &SupervisorRef) -> Result<(), GaveUp> {
+    async fn restart_at_once(
+        &mut self,
+        index: usize,
+        reason: String,
+        me: &SupervisorRef,
+    ) -> Result<(), GaveUp> {
         let child = self.entries[index].child.name.clone();
         if !self.budget.try_restart(Instant::now()) {
             let Intensity { restarts, within } = self.intensity;
-            return Err(self.give_up(GaveUp::TooManyRestarts { child, restarts: restarts + 1, within, reason }).await);
+            return Err(self
+                .give_up(GaveUp::TooManyRestarts { child, restarts: restarts + 1, within, reason })
+                .await);
         }
 
         self.status.restarted(index);
@@ -249,7 +292,8 @@ impl SupervisorState {
             self.stop_from(index).await;
         }
 
-        // Let the runtime drop the aborted tasks of the old actors. They never run again, but hold permits and locks.
+        // Let the runtime drop the aborted tasks of the old actors. They never run again, but hold
+        // permits and locks.
         tokio::task::yield_now().await;
         self.start_due_children(me).await
     }

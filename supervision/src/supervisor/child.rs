@@ -18,8 +18,11 @@ const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// A function that starts an actor as a child of the given supervisor.
 ///
 /// It is called again for each restart. The actor's tasks belong to the given scope.
-type StartChild =
-    Box<dyn Fn(ActorCell, Scope) -> BoxFuture<'static, Result<ActorCell, ActorProcessingErr>> + Send + Sync>;
+type StartChild = Box<
+    dyn Fn(ActorCell, Scope) -> BoxFuture<'static, Result<ActorCell, ActorProcessingErr>>
+        + Send
+        + Sync,
+>;
 
 /// An actor that a supervisor starts and restarts.
 pub struct Child {
@@ -34,8 +37,8 @@ pub struct Child {
 impl Child {
     /// Describes a child for a supervisor. The running actor can be reached through `slot`.
     ///
-    /// `make` creates the actor and its arguments, again for each restart. It receives the actor's own scope: if a
-    /// background task that was spawned there fails, so does the actor.
+    /// `make` creates the actor and its arguments, again for each restart. It receives the actor's
+    /// own scope: if a background task that was spawned there fails, so does the actor.
     pub fn new<A: Actor>(
         name: &str,
         slot: &ActorSlot<A::Msg>,
@@ -58,13 +61,24 @@ impl Child {
             })
         });
 
-        Child { name: name.to_owned(), start, vacate: Box::new(move || vacated_slot.vacate()), pauses: None }
+        Child {
+            name: name.to_owned(),
+            start,
+            vacate: Box::new(move || vacated_slot.vacate()),
+            pauses: None,
+        }
     }
 
-    /// Describes an actor that receives no messages, and only runs one [permanent](Scope::spawn_permanent) task.
+    /// Describes an actor that receives no messages, and only runs one
+    /// [permanent](Scope::spawn_permanent) task.
     ///
-    /// `run` creates the task's future, again for each restart. Stopping the actor drops the future.
-    pub fn task<F>(name: &str, task: TaskName, run: impl Fn(Scope) -> F + Send + Sync + 'static) -> Child
+    /// `run` creates the task's future, again for each restart. Stopping the actor drops the
+    /// future.
+    pub fn task<F>(
+        name: &str,
+        task: TaskName,
+        run: impl Fn(Scope) -> F + Send + Sync + 'static,
+    ) -> Child
     where
         F: Future<Output: Display> + Send + 'static,
     {
@@ -76,12 +90,18 @@ impl Child {
 
     /// Makes the supervisor restart this child indefinitely, with a growing back-off.
     ///
-    /// This also applies if the child fails to start. Its failures do not count against the tree's intensity, and restart no other child. The back-off resets once the child has run for a minute.
+    /// This also applies if the child fails to start. Its failures do not count against the tree's
+    /// intensity, and restart no other child. The back-off resets once the child has run for a
+    /// minute.
     ///
-    /// Use this if the cause of a failure can be outside the process, or if the process must not exit.
+    /// Use this if the cause of a failure can be outside the process, or if the process must not
+    /// exit.
     #[must_use]
     pub fn with_backoff(self, backoff: Backoff, entropy: &Entropy) -> Child {
-        Child { pauses: Some(RestartPauses { backoff, entropy: entropy.clone(), failures: 0 }), ..self }
+        Child {
+            pauses: Some(RestartPauses { backoff, entropy: entropy.clone(), failures: 0 }),
+            ..self
+        }
     }
 }
 

@@ -7,7 +7,8 @@ use tracing::{Instrument, Span};
 
 const IS_RUNNING: &str = "ractor calls no method after `post_stop`";
 
-/// Runs every method of an actor in a tracing span with the actor's name, and in the scope that owns the node's tasks.
+/// Runs every method of an actor in a tracing span with the actor's name, and in the scope that
+/// owns the node's tasks.
 pub(super) struct Named<A> {
     actor: A,
     span: Span,
@@ -38,12 +39,21 @@ impl<A: Actor> Actor for Named<A> {
         self.run(self.actor.pre_start(me, arguments)).await.map(Some)
     }
 
-    async fn post_start(&self, me: ActorRef<A::Msg>, state: &mut Self::State) -> Result<(), ActorProcessingErr> {
+    async fn post_start(
+        &self,
+        me: ActorRef<A::Msg>,
+        state: &mut Self::State,
+    ) -> Result<(), ActorProcessingErr> {
         self.run(self.actor.post_start(me, state.as_mut().expect(IS_RUNNING))).await
     }
 
-    async fn post_stop(&self, me: ActorRef<A::Msg>, state: &mut Self::State) -> Result<(), ActorProcessingErr> {
-        // Drop the state here. ractor would send it to the supervisor, and its tasks would outlive the restart.
+    async fn post_stop(
+        &self,
+        me: ActorRef<A::Msg>,
+        state: &mut Self::State,
+    ) -> Result<(), ActorProcessingErr> {
+        // Drop the state here. ractor would send it to the supervisor, and its tasks would outlive
+        // the restart.
         let mut state = state.take().expect(IS_RUNNING);
         self.run(self.actor.post_stop(me, &mut state)).await
     }
@@ -63,6 +73,7 @@ impl<A: Actor> Actor for Named<A> {
         event: SupervisionEvent,
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        self.run(self.actor.handle_supervisor_evt(me, event, state.as_mut().expect(IS_RUNNING))).await
+        self.run(self.actor.handle_supervisor_evt(me, event, state.as_mut().expect(IS_RUNNING)))
+            .await
     }
 }

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 /// The maximum length of a stored failure reason, in bytes. Longer reasons are cut.
 const REASON_BYTES_MAX: usize = 200;
 
-/// The status of all actors of a supervision tree. The supervisor updates it, and any thread can read it.
+/// The status of all actors of a supervision tree. The supervisor updates it, and any thread can
+/// read it.
 #[derive(Debug, Default)]
 pub struct TreeStatus(Mutex<Vec<ActorStatus>>);
 
@@ -17,7 +18,8 @@ pub struct TreeStatus(Mutex<Vec<ActorStatus>>);
 struct ActorStatus {
     name: String,
     running: bool,
-    /// The number of restarts because this actor failed. Restarts because of other actors do not count.
+    /// The number of restarts because this actor failed. Restarts because of other actors do not
+    /// count.
     restarts: u64,
     last_failure: Option<RecordedFailure>,
 }
@@ -29,18 +31,20 @@ struct RecordedFailure {
 }
 
 impl TreeStatus {
-    /// Like [`TreeStatus::actors`], followed by the [restartable tasks](Scope::spawn_restartable) that were restarted.
+    /// Like [`TreeStatus::actors`], followed by the [restartable tasks](Scope::spawn_restartable)
+    /// that were restarted.
     #[must_use]
     pub fn actors_and_tasks(&self, scope: &Scope) -> Vec<ActorInfo> {
-        let tasks = scope.task_statistics().restarts.into_iter().map(|(task, restarts)| ActorInfo {
-            name: task.to_string(),
-            running: true,
-            restarts: restarts.count,
-            last_failure: Some(ActorFailure {
-                ago_ms: whole_milliseconds(restarts.failed_at.elapsed()),
-                reason: shortened(&restarts.last_failure.to_string()),
-            }),
-        });
+        let tasks =
+            scope.task_statistics().restarts.into_iter().map(|(task, restarts)| ActorInfo {
+                name: task.to_string(),
+                running: true,
+                restarts: restarts.count,
+                last_failure: Some(ActorFailure {
+                    ago_ms: whole_milliseconds(restarts.failed_at.elapsed()),
+                    reason: shortened(&restarts.last_failure.to_string()),
+                }),
+            });
 
         self.actors().into_iter().chain(tasks).collect()
     }
@@ -75,7 +79,12 @@ impl TreeStatus {
     }
 
     pub(super) fn added(&self, name: &str) {
-        self.0.lock().push(ActorStatus { name: name.to_owned(), running: false, restarts: 0, last_failure: None });
+        self.0.lock().push(ActorStatus {
+            name: name.to_owned(),
+            running: false,
+            restarts: 0,
+            last_failure: None,
+        });
     }
 
     pub(super) fn removed(&self, index: usize) {

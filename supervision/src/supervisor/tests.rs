@@ -37,7 +37,11 @@ impl Actor for TestChild {
         Ok(())
     }
 
-    async fn post_stop(&self, _: ActorRef<ChildMessage>, (): &mut ()) -> Result<(), ActorProcessingErr> {
+    async fn post_stop(
+        &self,
+        _: ActorRef<ChildMessage>,
+        (): &mut (),
+    ) -> Result<(), ActorProcessingErr> {
         self.events.lock().push(format!("-{}", self.name));
         Ok(())
     }
@@ -75,13 +79,17 @@ struct LoggedTree {
 async fn start(strategy: Strategy, restarts: usize) -> LoggedTree {
     let events = EventLog::default();
     let slots = [ActorSlot::new(), ActorSlot::new(), ActorSlot::new()];
-    let children =
-        ["a", "b", "c"].into_iter().zip(&slots).map(|(name, slot)| logged_child(name, slot, &events)).collect();
+    let children = ["a", "b", "c"]
+        .into_iter()
+        .zip(&slots)
+        .map(|(name, slot)| logged_child(name, slot, &events))
+        .collect();
 
     let intensity = Intensity { restarts, within: Duration::from_secs(10) };
     let tree = Tree { name: "test", strategy, intensity, children };
     let status = Arc::new(TreeStatus::default());
-    let supervisor = Supervisor::start(&World::production("node").scope, tree, status.clone()).await.unwrap();
+    let supervisor =
+        Supervisor::start(&World::production("node").scope, tree, status.clone()).await.unwrap();
 
     LoggedTree { supervisor, slots, events, status }
 }
@@ -126,7 +134,8 @@ async fn a_panic_restarts_the_actor_in_its_slot_and_is_counted() {
 
     assert_eq!(status.restarts(), 1);
     let actors = status.actors();
-    let summary: Vec<_> = actors.iter().map(|actor| (actor.name.as_str(), actor.running, actor.restarts)).collect();
+    let summary: Vec<_> =
+        actors.iter().map(|actor| (actor.name.as_str(), actor.running, actor.restarts)).collect();
     assert_eq!(summary, [("a", true, 0), ("b", true, 1), ("c", true, 0)]);
     let failure = actors[1].last_failure.as_ref().unwrap();
     assert!(failure.reason.contains("on purpose"), "{failure:?}");
@@ -196,7 +205,8 @@ impl TestTree {
 
         let intensity = Intensity { restarts: 1, ..Intensity::DEFAULT };
         let tree = Tree { name: "test", strategy: Strategy::RestForOne, intensity, children };
-        let supervisor = Supervisor::start_dynamic(&scope, tree, status.clone(), &dynamic).await.unwrap();
+        let supervisor =
+            Supervisor::start_dynamic(&scope, tree, status.clone(), &dynamic).await.unwrap();
 
         TestTree { supervisor, scope, status, dynamic }
     }
@@ -235,7 +245,8 @@ impl Actor for PermitHolder {
         _: ActorRef<ChildMessage>,
         permits: Arc<Semaphore>,
     ) -> Result<OwnedTask<()>, ActorProcessingErr> {
-        let inner_task = self.0.spawn_permanent(TaskName::Inventory, hold(permits.try_acquire_owned()?));
+        let inner_task =
+            self.0.spawn_permanent(TaskName::Inventory, hold(permits.try_acquire_owned()?));
         Ok(self.0.spawn_permanent(TASK, hold(inner_task)))
     }
 
@@ -345,7 +356,8 @@ async fn a_panic_of_the_supervisor_is_reported_and_ends_its_children() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_is_no_failure_and_cancels_a_restart() {
-    let tree = TestTree::start(vec![with_backoff(Child::task("a", TASK, |_| async { "failed" }))]).await;
+    let tree =
+        TestTree::start(vec![with_backoff(Child::task("a", TASK, |_| async { "failed" }))]).await;
     sleep(MOMENT).await;
 
     tree.supervisor.stop().await;
@@ -359,7 +371,8 @@ async fn pauses_grow_until_a_child_is_stable_and_disturb_no_other_child() {
     let slot = ActorSlot::new();
     let other_events = EventLog::default();
     let child = with_backoff(logged_child("a", &slot, &EventLog::default()));
-    let tree = TestTree::start(vec![child, logged_child("b", &ActorSlot::new(), &other_events)]).await;
+    let tree =
+        TestTree::start(vec![child, logged_child("b", &ActorSlot::new(), &other_events)]).await;
 
     for (uptime_s, pause_s) in [(0, 1), (0, 2), (0, 4), (59, 4), (60, 1)] {
         sleep(Duration::from_secs(uptime_s)).await;
@@ -378,7 +391,11 @@ async fn pauses_grow_until_a_child_is_stable_and_disturb_no_other_child() {
 #[tokio::test(start_paused = true)]
 async fn a_child_with_a_backoff_is_retried_if_it_cannot_start() {
     let permits = Arc::new(Semaphore::new(0));
-    let tree = TestTree::start(vec![with_backoff(PermitHolder::child(&ActorSlot::new(), permits.clone()))]).await;
+    let tree = TestTree::start(vec![with_backoff(PermitHolder::child(
+        &ActorSlot::new(),
+        permits.clone(),
+    ))])
+    .await;
 
     permits.add_permits(1);
     sleep(Duration::from_secs(1) + MOMENT).await;

@@ -1,4 +1,5 @@
-//! Controls headless Chromium with the DevTools protocol. Its messages are JSON, and each ends with a NUL.
+//! Controls headless Chromium with the DevTools protocol. Its messages are JSON, and each ends with
+//! a NUL.
 
 use dfs_tests::cluster::{TIMEOUT, wait_until};
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
@@ -37,8 +38,18 @@ impl Browser {
         let process = Command::new("sh")
             .args(["-c", "exec \"$@\" 3<&0 4<&0 </dev/null", "sh"])
             .arg(program)
-            .args(["--headless", "--remote-debugging-pipe", "--disable-gpu", "--no-first-run", "--no-proxy-server"])
-            .args(["--disable-background-networking", "--disable-component-update", "--disable-dev-shm-usage"])
+            .args([
+                "--headless",
+                "--remote-debugging-pipe",
+                "--disable-gpu",
+                "--no-first-run",
+                "--no-proxy-server",
+            ])
+            .args([
+                "--disable-background-networking",
+                "--disable-component-update",
+                "--disable-dev-shm-usage",
+            ])
             .args(geteuid().is_root().then_some("--no-sandbox"))
             .arg(format!("--user-data-dir={}", profile.path().display()))
             .envs(["HOME", "TMPDIR"].map(|name| (name, profile.path())))
@@ -49,13 +60,20 @@ impl Browser {
             .spawn()
             .unwrap();
 
-        Some(Browser { process, pipe: BufReader::new(test_socket), last_id: 0, session: None, _profile: profile })
+        Some(Browser {
+            process,
+            pipe: BufReader::new(test_socket),
+            last_id: 0,
+            session: None,
+            _profile: profile,
+        })
     }
 
     /// Opens the tab.
     pub fn open(&mut self, url: &str) {
         let target = self.call("Target.createTarget", json!({ "url": url }))["targetId"].take();
-        let mut attached = self.call("Target.attachToTarget", json!({ "targetId": target, "flatten": true }));
+        let mut attached =
+            self.call("Target.attachToTarget", json!({ "targetId": target, "flatten": true }));
         self.session = Some(attached["sessionId"].take());
     }
 
@@ -63,7 +81,8 @@ impl Browser {
     #[track_caller]
     pub fn wait_for(&mut self, expression: &str) {
         wait_until(expression, || {
-            self.call("Runtime.evaluate", json!({ "expression": expression }))["result"]["value"] == true
+            self.call("Runtime.evaluate", json!({ "expression": expression }))["result"]["value"]
+                == true
         });
     }
 
@@ -81,7 +100,11 @@ impl Browser {
 
         // Skip events until the response arrives.
         loop {
-            let message = (&mut self.pipe).split(0).next().expect("Chromium runs").expect("Chromium responds");
+            let message = (&mut self.pipe)
+                .split(0)
+                .next()
+                .expect("Chromium runs")
+                .expect("Chromium responds");
             let mut message: Value = serde_json::from_slice(&message).unwrap();
             if message["id"] == self.last_id {
                 return message["result"].take();

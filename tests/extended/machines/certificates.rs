@@ -25,7 +25,11 @@ fn root(site: &Site) -> Authority {
 fn client(site: &Site, world: &World, identity: Identity) -> Client {
     let seed: HostAddress = format!("{}:7001", site.address(1)).parse().unwrap();
     let timeout = Duration::from_secs(8);
-    let settings = ClientSettings { connect_timeout: timeout, operation_timeout: timeout, ..ClientSettings::default() };
+    let settings = ClientSettings {
+        connect_timeout: timeout,
+        operation_timeout: timeout,
+        ..ClientSettings::default()
+    };
     Client::new(world, identity, [seed], settings).unwrap()
 }
 
@@ -42,7 +46,8 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
     let stolen_issuer = root.new_issuer(&world, History::default()).unwrap();
     admin.joining().set_issuer(&stolen_issuer).await.unwrap();
 
-    let foreign_issuer = Authority::create_root(&world).unwrap().new_issuer(&world, History::default()).unwrap();
+    let foreign_issuer =
+        Authority::create_root(&world).unwrap().new_issuer(&world, History::default()).unwrap();
     assert!(matches!(
         admin.joining().set_issuer(&foreign_issuer).await,
         Err(ClientError::Refused(Refusal::Join(JoinRefusal::ForeignIssuer)))
@@ -52,7 +57,10 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
     let backup = format!("meta backup {}", site.path("backup").display());
     site.admin(&backup).succeeds();
     assert!(
-        !fs::read(site.path("backup")).unwrap().windows(32).any(|bytes| bytes == stolen_issuer.key.0),
+        !fs::read(site.path("backup"))
+            .unwrap()
+            .windows(32)
+            .any(|bytes| bytes == stolen_issuer.key.0),
         "a backup has the signing key"
     );
 
@@ -62,11 +70,15 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
         .unwrap()
         .certify(Role::Admin, "admin", key.public(), world.wall_clock.now())
         .unwrap();
-    let thief = client(&site, &world, Identity::from_parts(&root.certificate_der(), chain, key).unwrap());
+    let thief =
+        client(&site, &world, Identity::from_parts(&root.certificate_der(), chain, key).unwrap());
     thief.admin().status().await.unwrap();
-    assert!(thief.joining().renew().await.unwrap_err().to_string().contains("does not know this key"));
+    assert!(
+        thief.joining().renew().await.unwrap_err().to_string().contains("does not know this key")
+    );
 
-    let access_key_id = thief.access_keys().create(Some("alice")).await.unwrap().info.id.to_string();
+    let access_key_id =
+        thief.access_keys().create(Some("alice")).await.unwrap().info.id.to_string();
 
     // The rotation locks the thief out, and revokes the thief's access key.
     let old_client_file = fs::read_to_string(site.path("alice.toml")).unwrap();
@@ -74,11 +86,17 @@ async fn a_stolen_signing_key_is_useless_after_a_rotation_and_everybody_else_goe
     assert!(!site.admin("s3 key list").succeeds().stdout.contains(&access_key_id));
     let error = thief.admin().status().await.unwrap_err();
     assert!(error.to_string().contains("its issuer was replaced"), "{error}");
-    assert!(thief.joining().renew().await.unwrap_err().to_string().contains("does not know this key"));
+    assert!(
+        thief.joining().renew().await.unwrap_err().to_string().contains("does not know this key")
+    );
 
     // Legitimate clients renew their certificates and continue.
     site.admin("ls home/alice --cluster alice.toml").succeeds();
-    assert_ne!(fs::read_to_string(site.path("alice.toml")).unwrap(), old_client_file, "the new certificate is saved");
+    assert_ne!(
+        fs::read_to_string(site.path("alice.toml")).unwrap(),
+        old_client_file,
+        "the new certificate is saved"
+    );
     admin.put("a", &b"bytes"[..]).await.unwrap();
 }
 
@@ -90,16 +108,23 @@ async fn a_removed_metadata_node_cannot_renew_under_another_name() {
     let admin = Client::connect(site.path("home/.config/dfs")).await.unwrap();
     let stolen_issuer = root.new_issuer(&world, History::default()).unwrap();
     admin.joining().set_issuer(&stolen_issuer).await.unwrap();
-    let key = OwnKey::from_pem(&fs::read_to_string(site.path("m3/metadata-3.key")).unwrap()).unwrap();
+    let key =
+        OwnKey::from_pem(&fs::read_to_string(site.path("m3/metadata-3.key")).unwrap()).unwrap();
 
     admin.admin().remove_metadata_node(NodeId(3)).await.unwrap();
     site.admin("certs rotate").succeeds();
 
-    let chain =
-        Issuer::new(stolen_issuer).unwrap().certify(Role::Client, "x", key.public(), world.wall_clock.now()).unwrap();
-    let thief = client(&site, &world, Identity::from_parts(&root.certificate_der(), chain, key).unwrap());
+    let chain = Issuer::new(stolen_issuer)
+        .unwrap()
+        .certify(Role::Client, "x", key.public(), world.wall_clock.now())
+        .unwrap();
+    let thief =
+        client(&site, &world, Identity::from_parts(&root.certificate_der(), chain, key).unwrap());
     let renewal = thief.joining().renew().await;
-    assert!(matches!(renewal, Err(RenewalError::Call(CallError::Refused(Refusal::NodeRemoved)))), "{renewal:?}");
+    assert!(
+        matches!(renewal, Err(RenewalError::Call(CallError::Refused(Refusal::NodeRemoved)))),
+        "{renewal:?}"
+    );
 }
 
 #[tokio::test]
@@ -115,9 +140,14 @@ async fn a_host_can_retire_only_its_own_nodes_and_a_joiner_can_only_join() {
     let certificate = site.path("m2/host.pem");
     let key = site.path("m2/host.key");
     let host = client(&site, &world, Identity::load(&ca, &certificate, &key).unwrap());
-    let joiner = invitation.parse::<Invitation>().unwrap().client(&world, ClientSettings::default()).unwrap();
-    let is_refused =
-        |outcome: Result<(), ClientError>| matches!(outcome, Err(ClientError::Refused(Refusal::NotPermitted)));
+    let joiner = invitation
+        .parse::<Invitation>()
+        .unwrap()
+        .client(&world, ClientSettings::default())
+        .unwrap();
+    let is_refused = |outcome: Result<(), ClientError>| {
+        matches!(outcome, Err(ClientError::Refused(Refusal::NotPermitted)))
+    };
 
     host.admin().set_node_mode(NodeId(4), NodeMode::Draining).await.unwrap();
     assert!(is_refused(host.admin().set_node_mode(NodeId(4), NodeMode::Active).await));
@@ -136,7 +166,10 @@ async fn a_host_can_retire_only_its_own_nodes_and_a_joiner_can_only_join() {
     let node_key = OwnKey::generate(&world);
     for (client, holder) in [(&host, host_key), (&joiner, OwnKey::generate(&world))] {
         let outcome = client.joining().join(holder, "m9", &[(Role::Metadata, node_key)]).await;
-        assert!(matches!(outcome, Err(ClientError::Refused(Refusal::Join(JoinRefusal::OtherRole)))));
+        assert!(matches!(
+            outcome,
+            Err(ClientError::Refused(Refusal::Join(JoinRefusal::OtherRole)))
+        ));
     }
 }
 
@@ -154,15 +187,25 @@ fn old_certificates_renew_themselves_and_the_recovery_key_replaces_expired_and_l
     let now = world.wall_clock.now();
     let certificate = |node: u64| site.path(&format!("m1/storage-{node}.pem"));
     for (node, days) in [(1, 130), (2, 400)] {
-        let key = OwnKey::from_pem(&fs::read_to_string(certificate(node).with_extension("key")).unwrap()).unwrap();
-        let chain =
-            issuer.certify(Role::Storage, &node.to_string(), key.public(), WallTime(now.0 - days * DAY_MS)).unwrap();
+        let key =
+            OwnKey::from_pem(&fs::read_to_string(certificate(node).with_extension("key")).unwrap())
+                .unwrap();
+        let chain = issuer
+            .certify(
+                Role::Storage,
+                &node.to_string(),
+                key.public(),
+                WallTime(now.0 - days * DAY_MS),
+            )
+            .unwrap();
         fs::write(certificate(node), certificates_pem(chain)).unwrap();
     }
 
     site.start(1);
-    let is_fresh =
-        |node| describe(&fs::read_to_string(certificate(node)).unwrap()).unwrap().not_after.0 > now.0 + 360 * DAY_MS;
+    let is_fresh = |node| {
+        describe(&fs::read_to_string(certificate(node)).unwrap()).unwrap().not_after.0
+            > now.0 + 360 * DAY_MS
+    };
     wait_until("the node has renewed and saved its certificate", || is_fresh(1));
     site.until_state("storage-2", "dead");
     assert!(!is_fresh(2) && site.run(1, "doctor").stdout.contains("that of storage 2 expired"));
@@ -215,12 +258,21 @@ async fn whoever_finds_the_lost_keys_of_a_machine_cannot_take_its_place() {
     site.until_whole(1, 1);
 
     for (stem, identity) in lost_identities {
-        let new_key = describe(&fs::read_to_string(site.path(&format!("m1/{stem}.pem"))).unwrap()).unwrap().key;
-        // The cluster lists the new key at its first use, but the key replaces the old one only when it is renewed.
-        let has_replaced = |line: &str| line.contains(&new_key.to_string()) && line.ends_with("recovery key");
-        wait_until("the cluster knows the new key", || site.admin("certs list").stdout.lines().any(has_replaced));
+        let new_key = describe(&fs::read_to_string(site.path(&format!("m1/{stem}.pem"))).unwrap())
+            .unwrap()
+            .key;
+        // The cluster lists the new key at its first use, but the key replaces the old one only
+        // when it is renewed.
+        let has_replaced =
+            |line: &str| line.contains(&new_key.to_string()) && line.ends_with("recovery key");
+        wait_until("the cluster knows the new key", || {
+            site.admin("certs list").stdout.lines().any(has_replaced)
+        });
         let renewal = client(&site, &world, identity).joining().renew().await;
-        assert!(renewal.as_ref().is_err_and(|error| error.to_string().contains("revoked")), "{stem}: {renewal:?}");
+        assert!(
+            renewal.as_ref().is_err_and(|error| error.to_string().contains("revoked")),
+            "{stem}: {renewal:?}"
+        );
     }
 
     site.admin("certs rotate").succeeds();
@@ -261,7 +313,11 @@ fn a_rotation_waits_for_the_machines_that_a_recovery_has_forgotten() {
 fn the_recovery_key_of_another_cluster_is_refused_without_ca_pem() {
     let site = Site::new();
     site.run(1, &format!("init --data a1 {}", site.host(1))).succeeds();
-    site.run(2, &format!("init --data a2 --recovery-key own.key --client-file own.toml {}", site.host(2))).succeeds();
+    site.run(
+        2,
+        &format!("init --data a2 --recovery-key own.key --client-file own.toml {}", site.host(2)),
+    )
+    .succeeds();
     fs::remove_file(site.path("m2/ca.pem")).unwrap();
 
     site.run(2, "certs renew --recovery-key recovery.key").fails(2, "of another cluster");
@@ -278,7 +334,9 @@ fn an_administrator_whose_certificate_has_expired_is_led_to_a_new_one() {
 
     // Put an expired certificate into the administrator's client file.
     let holder = KeyHolder { role: Role::Admin, name: "admin".into(), host: None };
-    let chain = root(&site).certify(&holder, key.public(), WallTime(world.wall_clock.now().0 - 400 * DAY_MS)).unwrap();
+    let chain = root(&site)
+        .certify(&holder, key.public(), WallTime(world.wall_clock.now().0 - 400 * DAY_MS))
+        .unwrap();
     let mut file: toml::Table = fs::read_to_string(&path).unwrap().parse().unwrap();
     file["certificate"] = certificates_pem(chain).into();
     file["key"] = key.to_pem().into();
@@ -299,7 +357,8 @@ fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
     site.admin("meta backup saved").succeeds();
 
     let recover = "meta recover --from saved --lost metadata-2,metadata-3";
-    site.run(1, &format!("{recover} --recovery-key recovery.key")).fails(6, "the service is running");
+    site.run(1, &format!("{recover} --recovery-key recovery.key"))
+        .fails(6, "the service is running");
     for machine in 1..=3 {
         site.stop(machine);
         fs::remove_dir_all(site.path(&format!("m{machine}/metadata-{machine}"))).unwrap();
@@ -307,7 +366,8 @@ fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
 
     site.run(1, recover).fails(2, "--recovery-key");
     Site::founded("a").admin(&format!("meta backup {}", site.path("foreign").display())).succeeds();
-    site.run(1, "meta recover --from foreign --recovery-key recovery.key").fails(1, "a backup of another cluster");
+    site.run(1, "meta recover --from foreign --recovery-key recovery.key")
+        .fails(1, "a backup of another cluster");
 
     let recovery = site.run(1, &format!("{recover} --recovery-key recovery.key")).succeeds();
     assert!(recovery.stderr.contains("dfs-cli disks replace metadata-3"), "{recovery:?}");
@@ -323,7 +383,12 @@ fn all_metadata_is_lost_and_recovered_with_the_recovery_key() {
     site.check(1);
 
     site.join(4, &old_invitation, "--data a4").fails(3, "does not know this invitation");
-    assert!(site.join(4, &site.invite("storage"), "--data a4").succeeds().stderr.contains("storage-1004"));
+    assert!(
+        site.join(4, &site.invite("storage"), "--data a4")
+            .succeeds()
+            .stderr
+            .contains("storage-1004")
+    );
     site.admin("certs rotate").succeeds();
     site.put(2);
 }

@@ -20,8 +20,11 @@ fn overtake(site: &Site, line: &str, meanwhile: impl FnOnce()) -> DelayedResult 
     let read = |name| fs::read_to_string(site.path(name)).unwrap();
     let settings_before = read("m1/machine.toml");
 
-    let command = site.command(1, line).stderr(File::create(site.path("output")).unwrap()).spawn().unwrap();
-    wait_until("the command has found the lock", || read("output").contains("waiting for another command"));
+    let command =
+        site.command(1, line).stderr(File::create(site.path("output")).unwrap()).spawn().unwrap();
+    wait_until("the command has found the lock", || {
+        read("output").contains("waiting for another command")
+    });
     assert_eq!(read("m1/machine.toml"), settings_before);
 
     // Suspend the command, so that it cannot take the lock until `meanwhile` is done.
@@ -78,7 +81,10 @@ fn a_replacement_that_has_waited_checks_again() {
     site.until_whole(1, 4);
 
     let remove = || drop(site.run(1, "disks remove d").succeeds());
-    assert_refused(overtake(&site, "disks replace d new --same-disk --force", remove), "removed storage-4");
+    assert_refused(
+        overtake(&site, "disks replace d new --same-disk --force", remove),
+        "removed storage-4",
+    );
 
     site.stop(1);
     fs::rename(site.path("c"), site.path("unmounted")).unwrap();
@@ -90,7 +96,10 @@ fn a_replacement_that_has_waited_checks_again() {
         site.until_state("storage-3", "alive");
     };
 
-    assert_refused(overtake(&site, "disks replace storage-3 new --same-disk", mount), "still works");
+    assert_refused(
+        overtake(&site, "disks replace storage-3 new --same-disk", mount),
+        "still works",
+    );
     assert!(!site.path("new").exists());
 }
 
@@ -206,7 +215,8 @@ fn a_key_of_an_earlier_host_or_a_revoked_key_is_not_sent_again() {
 
     // Recreate the copy of the key that `leave` left behind in release 0.1.0.
     fs::write(&pending_key, &key).unwrap();
-    site.run(1, &format!("join {invitation} --data c --address {} --name new", site.address(1))).succeeds();
+    site.run(1, &format!("join {invitation} --data c --address {} --name new", site.address(1)))
+        .succeeds();
 
     site.admin("certs revoke earlier.pem").succeeds();
     fs::write(&pending_key, &key).unwrap();

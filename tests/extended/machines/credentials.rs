@@ -18,9 +18,11 @@ fn what_a_stolen_key_has_made_is_listed_and_ends() {
     site.as_user("ghost", "grant home --group everyone --allow read").succeeds();
     let has_key = |id: &str| site.admin("s3 key list").succeeds().stdout.contains(id);
 
-    // Revoking carol's key ends her access key and her invitation. The administrator that she added stays.
+    // Revoking carol's key ends her access key and her invitation. The administrator that she added
+    // stays.
     assert!(
-        site.admin("certs revoke carol.toml --dry-run").succeeds().stderr.contains(&direct_key) && has_key(&direct_key)
+        site.admin("certs revoke carol.toml --dry-run").succeeds().stderr.contains(&direct_key)
+            && has_key(&direct_key)
     );
 
     let report = site.admin("certs revoke carol.toml").succeeds().stderr;
@@ -35,11 +37,15 @@ fn what_a_stolen_key_has_made_is_listed_and_ends() {
     site.admin(&format!("join {open_invitation} --client-file later.toml")).fails(11, "revoked");
     site.as_user("ghost", "ls").succeeds();
 
-    // With `--made-since`, the revocation also covers that administrator, with its access key and its grant.
+    // With `--made-since`, the revocation also covers that administrator, with its access key and
+    // its grant.
     site.admin("certs revoke carol.toml --made-since 2999-01-01").fails(2, "in the future");
     site.admin("certs revoke carol.toml --made-since 1h").succeeds();
     site.as_user("ghost", "ls").fails(11, "revoked");
-    assert!(!has_key(&indirect_key) && !site.admin("grants home").succeeds().stdout.contains("everyone"));
+    assert!(
+        !has_key(&indirect_key)
+            && !site.admin("grants home").succeeds().stdout.contains("everyone")
+    );
 }
 
 /// Tests guarantees 120 and 167.
@@ -67,9 +73,12 @@ fn a_recovery_lets_in_neither_the_removed_nor_the_unknown() {
     site.recover();
     site.start(1);
     site.until_reachable(1);
-    let awaits_second_node = || site.as_user("rescuer", "certs admit").stderr.contains("lists of storage-2\n");
+    let awaits_second_node =
+        || site.as_user("rescuer", "certs admit").stderr.contains("lists of storage-2\n");
     wait_until("only the second node is missing", awaits_second_node);
-    wait_until("others wait", || site.as_user("carol", "ls --timeout 2s").stderr.contains("missing: storage-2"));
+    wait_until("others wait", || {
+        site.as_user("carol", "ls --timeout 2s").stderr.contains("missing: storage-2")
+    });
     assert!(site.as_user("rescuer", "status --json").stdout.contains("revocations_awaited"));
     site.as_user("rescuer", "certs admit --without storage-2").succeeds();
 
@@ -104,14 +113,21 @@ fn the_key_that_init_has_made_ends_with_its_machine() {
     site.admin("settings set replication=1").succeeds();
     wait_until("the member is removed", || site.admin("meta remove metadata-1").code == 0);
     site.stop(1);
-    site.admin(&format!("certs admin bob --metadata {}:7001 --client-file bob.toml", site.address(2))).succeeds();
+    site.admin(&format!(
+        "certs admin bob --metadata {}:7001 --client-file bob.toml",
+        site.address(2)
+    ))
+    .succeeds();
     let state = || site.as_user("bob", "nodes storage-1 --json").stdout;
     wait_until("the node is dead", || state().contains(r#""state": "dead""#));
 
     site.admin("nodes remove --host m1").fails(6, "certs admin");
     let report = site.as_user("bob", "nodes remove --host m1").succeeds().stderr;
     for owner in ["of admin admin", "of client alice", &access_key_id] {
-        assert!(report.lines().any(|line| line.contains("has ended") && line.contains(owner)), "{owner}: {report}");
+        assert!(
+            report.lines().any(|line| line.contains("has ended") && line.contains(owner)),
+            "{owner}: {report}"
+        );
     }
 
     site.admin("ls").fails(11, "revoked");
@@ -121,7 +137,8 @@ fn the_key_that_init_has_made_ends_with_its_machine() {
 
 /// Tests guarantees 162 and 167.
 ///
-/// The system disk is lost together with the metadata, so the storage node's revocation list is signed with the lost key.
+/// The system disk is lost together with the metadata, so the storage node's revocation list is
+/// signed with the lost key.
 #[test]
 fn the_lost_key_of_a_metadata_node_is_revoked_and_the_revocations_that_it_has_signed_return() {
     let site = Site::founded("a1");
@@ -132,7 +149,8 @@ fn the_lost_key_of_a_metadata_node_is_revoked_and_the_revocations_that_it_has_si
     site.until_saved("a1", "mallory");
 
     for kind in ["key", "pem"] {
-        fs::rename(site.path(&format!("m1/metadata-1.{kind}")), site.path(&format!("lost.{kind}"))).unwrap();
+        fs::rename(site.path(&format!("m1/metadata-1.{kind}")), site.path(&format!("lost.{kind}")))
+            .unwrap();
     }
     let thief_client_file = format!(
         "addresses = ['{}:7001']\nca = 'm1/ca.pem'\ncertificate = 'lost.pem'\nkey = 'lost.key'",
@@ -141,11 +159,14 @@ fn the_lost_key_of_a_metadata_node_is_revoked_and_the_revocations_that_it_has_si
     fs::write(site.path("thief.toml"), thief_client_file).unwrap();
     site.recover();
 
-    // Hide the storage node's disk, so that the node returns its revocation list only after the old key is revoked.
+    // Hide the storage node's disk, so that the node returns its revocation list only after the old
+    // key is revoked.
     fs::rename(site.path("a1"), site.path("unmounted")).unwrap();
     site.start(1);
     site.until_reachable(1);
-    let is_revoked = |credential: &Value| credential["owner"] == "metadata-1" && credential["state"] == "revoked";
+    let is_revoked = |credential: &Value| {
+        credential["owner"] == "metadata-1" && credential["state"] == "revoked"
+    };
     wait_until("the old key is revoked", || site.credentials("rescuer").iter().any(is_revoked));
 
     site.stop(1);

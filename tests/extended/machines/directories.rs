@@ -26,7 +26,8 @@ fn an_existing_directory_is_closed_to_other_users() {
 #[test]
 fn a_disk_that_is_smaller_than_the_reserve_is_refused() {
     let site = Site::new();
-    let init = |reserve| site.run(1, &format!("init --data a --reserve-bytes {reserve} {}", site.host(1)));
+    let init =
+        |reserve| site.run(1, &format!("init --data a --reserve-bytes {reserve} {}", site.host(1)));
 
     init("1000000GiB").fails(6, "is too small");
     assert!(!site.path("a").exists() && !site.path("recovery.key").exists());
@@ -47,7 +48,9 @@ fn root_gives_the_service_only_a_directory_that_root_has_named() {
     const SERVICE: u32 = 65_534;
     let site = Site::new();
     fs::create_dir(site.path("m1")).unwrap();
-    if !rustix::process::geteuid().is_root() || chown(site.path("m1"), Some(SERVICE), Some(SERVICE)).is_err() {
+    if !rustix::process::geteuid().is_root()
+        || chown(site.path("m1"), Some(SERVICE), Some(SERVICE)).is_err()
+    {
         dfs_tests::cluster::skip("it needs root");
         return;
     }
@@ -55,7 +58,10 @@ fn root_gives_the_service_only_a_directory_that_root_has_named() {
     fs::set_permissions(site.path(""), Permissions::from_mode(0o755)).unwrap();
     site.run(1, &format!("init --data a {}", site.host(1))).succeeds();
     let owner = |name| site.path(name).metadata().ok().map(|metadata| metadata.uid());
-    assert_eq!([owner("a"), owner("m1/metadata-1"), owner("recovery.key")], [SERVICE, SERVICE, 0].map(Some));
+    assert_eq!(
+        [owner("a"), owner("m1/metadata-1"), owner("recovery.key")],
+        [SERVICE, SERVICE, 0].map(Some)
+    );
 
     // The service's user can edit machine.toml, so root must not trust the paths in it.
     edit(&site, "/a\"", "/storage-1\"");

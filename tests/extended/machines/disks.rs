@@ -39,13 +39,21 @@ fn a_disk_that_fails_hangs_or_is_not_mounted_costs_only_its_node() {
     site.until_state("storage-4", "dead");
     site.check(1);
 
-    let advice = format!("is mounted; if it was replaced, run `dfs-cli disks replace {}`", site.path("d").display());
+    let advice = format!(
+        "is mounted; if it was replaced, run `dfs-cli disks replace {}`",
+        site.path("d").display()
+    );
     assert!(site.log(1).contains(&advice));
-    assert_eq!(fs::read_dir(site.path("d")).unwrap().count(), 0, "nothing is written to the mount point");
+    assert_eq!(
+        fs::read_dir(site.path("d")).unwrap().count(),
+        0,
+        "nothing is written to the mount point"
+    );
     let doctor = site.run(1, "doctor").fails(1, "found 2 problems").stdout;
     assert!(doctor.contains("storage-4: dead"), "{doctor}");
     assert!(
-        doctor.contains("/d does not have the data of its node") && doctor.contains("the leader reaches all UDP ports"),
+        doctor.contains("/d does not have the data of its node")
+            && doctor.contains("the leader reaches all UDP ports"),
         "{doctor}"
     );
 
@@ -75,14 +83,20 @@ fn swapped_disks_are_named_and_no_advice_gives_one_up() {
     let log = site.log(1);
     let doctor = site.run(1, "doctor").fails(1, "problems").stdout;
     assert!(
-        log.contains("/a: this is the disk of storage-2") && doctor.contains("/b has the disk of storage-1"),
+        log.contains("/a: this is the disk of storage-2")
+            && doctor.contains("/b has the disk of storage-1"),
         "{doctor}"
     );
-    assert!([log, doctor].iter().all(|text| !text.contains("disks replace") && !text.contains("--join")));
+    assert!(
+        [log, doctor]
+            .iter()
+            .all(|text| !text.contains("disks replace") && !text.contains("--join"))
+    );
     assert!(site.run(1, "disks list").succeeds().stdout.contains("of storage-2"));
 
     for option in ["--force", "--keep-data"] {
-        site.run(1, &format!("disks replace a --same-disk {option}")).fails(4, "wipe and replace none");
+        site.run(1, &format!("disks replace a --same-disk {option}"))
+            .fails(4, "wipe and replace none");
     }
 
     swap();
@@ -97,12 +111,16 @@ fn a_disk_that_hangs_delays_no_command_for_long() {
     let label = site.path("b/NODE");
     wait_until("the disk is no longer new", || label.exists());
 
-    // Replace the label with a pipe. Reading it blocks like a hanging disk, and this needs no privileges.
+    // Replace the label with a pipe. Reading it blocks like a hanging disk, and this needs no
+    // privileges.
     fs::remove_file(&label).unwrap();
     mkfifoat(CWD, &label, Mode::RUSR).unwrap();
 
     let listing = site.run(1, "disks list").succeeds().stdout;
-    assert!(listing.lines().any(|line| line.starts_with("storage-2") && line.contains("no response")), "{listing}");
+    assert!(
+        listing.lines().any(|line| line.starts_with("storage-2") && line.contains("no response")),
+        "{listing}"
+    );
     assert!(site.run(1, "doctor").fails(1, "problem").stdout.contains("/b has not responded"));
 
     suspend(process(&site, 1, 2));
@@ -131,7 +149,8 @@ fn a_node_takes_its_earlier_disk_back_with_its_data() {
     wait_until("the disk is refused", || site.log(1).contains("had another disk before"));
     site.run(1, "disks replace storage-1 --keep-data --force").succeeds();
     site.until_whole(1, 1);
-    // Check only the disk's usage. Its replicas count again after the next inventory, which takes minutes.
+    // Check only the disk's usage. Its replicas count again after the next inventory, which takes
+    // minutes.
     assert!(site.run(1, "disks list").succeeds().stdout.contains("1.4 MiB"));
 }
 
@@ -173,7 +192,10 @@ fn the_service_reports_to_its_manager_and_runs_once() {
 
     let receive = || {
         let mut message = [0; 256];
-        manager.recv(&mut message).map(|length| String::from_utf8_lossy(&message[..length]).into_owned()).unwrap()
+        manager
+            .recv(&mut message)
+            .map(|length| String::from_utf8_lossy(&message[..length]).into_owned())
+            .unwrap()
     };
 
     assert_eq!(receive(), "READY=1");
@@ -204,9 +226,12 @@ fn doctor_passes_only_a_gateway_that_works() {
     assert!(doctor.contains("gateway-1 does not serve"), "{doctor}");
 
     drop(other_listener);
-    wait_until("doctor finds the gateway", || site.run(2, "doctor").stdout.contains("gateway-1 responds"));
+    wait_until("doctor finds the gateway", || {
+        site.run(2, "doctor").stdout.contains("gateway-1 responds")
+    });
 
-    let until_doctor_reports = |text: &str| wait_until(text, || site.run(2, "doctor").stdout.contains(text));
+    let until_doctor_reports =
+        |text: &str| wait_until(text, || site.run(2, "doctor").stdout.contains(text));
     let gateway = process_of(&site, 2, "gateway", 1);
     suspend(gateway);
     until_doctor_reports(&format!("gateway-1 at {address}: no response"));
@@ -228,7 +253,12 @@ fn doctor_passes_only_a_gateway_that_works() {
 
     site.stop(1);
     until_doctor_reports("it reaches no metadata leader");
-    assert!(site.run(2, "leave --yes --force").succeeds().stderr.contains("warning: gateway-1 ends with this machine"));
+    assert!(
+        site.run(2, "leave --yes --force")
+            .succeeds()
+            .stderr
+            .contains("warning: gateway-1 ends with this machine")
+    );
 }
 
 #[test]
@@ -244,19 +274,27 @@ fn an_empty_mount_point_is_not_taken_for_a_new_disk() {
     assert!(!result.stderr.contains("disk of the system"), "{result:?}");
 
     site.stop(1);
-    // Simulate `umount` of disks that were mounted at both directories: only empty directories remain.
+    // Simulate `umount` of disks that were mounted at both directories: only empty directories
+    // remain.
     fs::write(record, disk.to_str().unwrap()).unwrap();
     for name in ["a", "b"] {
         fs::remove_dir_all(site.path(name)).unwrap();
         fs::create_dir(site.path(name)).unwrap();
     }
 
-    for line in ["disks replace a", "disks replace storage-1 --force", "disks replace storage-1 a/below"] {
+    for line in
+        ["disks replace a", "disks replace storage-1 --force", "disks replace storage-1 a/below"]
+    {
         site.run(1, line).fails(6, "nothing is mounted at");
     }
     assert_eq!(fs::read_dir(&disk).unwrap().count(), 0);
 
-    assert!(site.run(1, "disks replace b --force").succeeds().stderr.contains("/b is on the disk of the system"));
+    assert!(
+        site.run(1, "disks replace b --force")
+            .succeeds()
+            .stderr
+            .contains("/b is on the disk of the system")
+    );
     site.run(1, "disks replace a --force --same-disk").succeeds();
 }
 

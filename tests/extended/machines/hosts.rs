@@ -25,13 +25,19 @@ fn a_failed_disk_is_named_with_its_host_and_replaced_by_that_name() {
     kill_process(dfs_tests::site::process(&site, 2, 2), Signal::KILL).unwrap();
 
     let problem = site.problem("disk_failed");
-    assert!(problem["message"].as_str().unwrap().starts_with(&format!("{disk} has failed")), "{problem}");
+    assert!(
+        problem["message"].as_str().unwrap().starts_with(&format!("{disk} has failed")),
+        "{problem}"
+    );
     assert_eq!(problem["command"], format!("dfs-cli disks replace {}", site.path("a2").display()));
     site.until_state("storage-2", "dead");
     assert!(!site.problems().contains(&"storage_nodes_degraded".to_owned()));
 
     let why = site.admin("why storage-2").succeeds().stdout;
-    assert!(why.contains("has failed") && why.contains("disks replace") && !why.contains("0 errors"), "{why}");
+    assert!(
+        why.contains("has failed") && why.contains("disks replace") && !why.contains("0 errors"),
+        "{why}"
+    );
     assert!(!why.contains("nodes remove"), "{why}");
 
     site.run(2, &format!("disks replace {disk} --same-disk")).succeeds();
@@ -54,12 +60,22 @@ fn a_host_that_reboots_is_one_problem_and_nothing_is_copied() {
     let copies_made = || site.json("status")["repair"]["copies_made"].as_u64();
     wait_until("the leader knows about repair", || copies_made().is_some());
 
-    // The host has only one disk, so the leader expects it back only because its service announced the stop.
+    // The host has only one disk, so the leader expects it back only because its service announced
+    // the stop.
     site.stop(3);
-    wait_until("repair waits", || site.admin("status").stdout.contains("waiting: a host with a copy is expected back"));
+    wait_until("repair waits", || {
+        site.admin("status").stdout.contains("waiting: a host with a copy is expected back")
+    });
     let message = site.problem("host_down")["message"].as_str().unwrap().to_owned();
-    assert!(message.starts_with("the host m3 is down, with 1 disk and metadata-3; repair waits"), "{message}");
-    assert!(site.problems().iter().all(|kind| !kind.ends_with("nodes_degraded")), "{:?}", site.problems());
+    assert!(
+        message.starts_with("the host m3 is down, with 1 disk and metadata-3; repair waits"),
+        "{message}"
+    );
+    assert!(
+        site.problems().iter().all(|kind| !kind.ends_with("nodes_degraded")),
+        "{:?}",
+        site.problems()
+    );
 
     let copies_before = copies_made();
     site.start(3);
@@ -86,9 +102,12 @@ fn one_command_changes_the_address_of_a_machine() {
     site.run(2, "set-address 203.0.113.7").fails(2, "and not 203.0.113.7");
 
     site.run(2, &format!("set-address {}", site.address(12))).succeeds();
-    wait_until("the storage node has moved", || site.admin("nodes").stdout.contains(&site.address(12)));
+    wait_until("the storage node has moved", || {
+        site.admin("nodes").stdout.contains(&site.address(12))
+    });
 
-    // Move the only metadata node too. The command updates the client file, and prints a command for the other machine.
+    // Move the only metadata node too. The command updates the client file, and prints a command
+    // for the other machine.
     let advice = site.run(1, &format!("set-address {}", site.address(11))).succeeds().stderr;
     site.run(2, advice.rsplit("dfs-cli ").next().unwrap()).succeeds();
     wait_until("the metadata node has moved", || {
@@ -102,11 +121,17 @@ fn one_command_changes_the_address_of_a_machine() {
     // `doctor` notices if the machine no longer has its configured address.
     let settings = site.path("m2/machine.toml");
     site.stop(2);
-    fs::write(&settings, fs::read_to_string(&settings).unwrap().replace(&site.address(12), "203.0.113.7")).unwrap();
+    fs::write(
+        &settings,
+        fs::read_to_string(&settings).unwrap().replace(&site.address(12), "203.0.113.7"),
+    )
+    .unwrap();
 
     let report = site.run(2, "doctor").stdout;
     assert!(
-        report.contains("no longer has 203.0.113.7") && report.contains("set-address") && !report.contains("firewall"),
+        report.contains("no longer has 203.0.113.7")
+            && report.contains("set-address")
+            && !report.contains("firewall"),
         "{report}"
     );
 }
@@ -120,16 +145,28 @@ fn the_cluster_does_not_hear_the_clone_of_a_machine() {
     let disk = site.disk(2, "a2");
 
     // Clone machine 2 as machine 3, with another address and a disk that does not exist.
-    assert!(Command::new("cp").arg("-a").args([site.path("m2"), site.path("m3")]).status().unwrap().success());
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([site.path("m2"), site.path("m3")])
+            .status()
+            .unwrap()
+            .success()
+    );
     let settings = site.path("m3/machine.toml");
-    let text = fs::read_to_string(&settings).unwrap().replace("/a2", "/a3").replace(&site.address(2), &site.address(3));
+    let text = fs::read_to_string(&settings)
+        .unwrap()
+        .replace("/a2", "/a3")
+        .replace(&site.address(2), &site.address(3));
     fs::write(settings, text).unwrap();
 
     // Pause the original service, so that it does not report again. Its node keeps running.
     suspend(pid(&site.services.lock()[&2]));
     site.start(3);
     // The service tests the disk only after its first report.
-    wait_until("the clone has reported", || site.log(3).contains("the disk of storage-2 has failed"));
+    wait_until("the clone has reported", || {
+        site.log(3).contains("the disk of storage-2 has failed")
+    });
     site.stop(3);
     let nodes = site.admin("nodes").stdout;
     signal(&site.services.lock()[&2], Signal::CONT);
@@ -154,8 +191,14 @@ fn a_first_start_that_was_killed_early_can_be_repeated() {
     }
     let record = cluster.path().join("cluster.toml");
     let lines = fs::read_to_string(&record).unwrap();
-    fs::write(record, lines.split_inclusive('\n').filter(|line| !line.starts_with("cluster =")).collect::<String>())
-        .unwrap();
+    fs::write(
+        record,
+        lines
+            .split_inclusive('\n')
+            .filter(|line| !line.starts_with("cluster ="))
+            .collect::<String>(),
+    )
+    .unwrap();
 
     cluster.launcher(&["up", "-d"]).succeeds();
 }
@@ -170,7 +213,8 @@ fn join_says_if_the_invitation_has_an_address_that_cannot_be_right() {
 
 /// Destroys the only machine with a metadata node, and recovers a backup on `machine`.
 ///
-/// The cluster has the machines 1 to 4, so a higher number is a new machine. `options` returns extra options for `meta recover`.
+/// The cluster has the machines 1 to 4, so a higher number is a new machine. `options` returns
+/// extra options for `meta recover`.
 fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
     let site = Site::founded("a1");
     let invitation = site.invite("storage --uses 3");
@@ -194,31 +238,37 @@ fn recover_elsewhere(machine: u8, options: impl Fn(&Site) -> String) {
         site.run(machine, "meta recover --lost metadata-1").fails(2, "restore a backup here");
     }
 
-    let line = "meta recover --from saved --recovery-key recovery.key --lost metadata-1 --client-file new.toml";
+    let line = "meta recover --from saved --recovery-key recovery.key --lost metadata-1 \
+                --client-file new.toml";
     if is_new_machine {
         // Create another cluster, to get a wrong recovery key.
         site.run(
             8,
             &format!(
-                "init --data a8 --same-disk --address {} --recovery-key other.key --client-file other.toml",
+                "init --data a8 --same-disk --address {} --recovery-key other.key --client-file \
+                 other.toml",
                 site.address(8)
             ),
         )
         .succeeds();
 
         let line = format!("{line} {}", options(&site));
-        site.run(machine, &line.replace("recovery.key", "other.key")).fails(2, "the recovery key of another cluster");
+        site.run(machine, &line.replace("recovery.key", "other.key"))
+            .fails(2, "the recovery key of another cluster");
         site.run(machine, &format!("{line} --name m2")).fails(4, "the cluster has a host m2");
 
         // The failed attempts leave only lock files behind.
-        let file_names =
-            fs::read_dir(site.path("m9")).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        let file_names = fs::read_dir(site.path("m9"))
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap());
         assert_eq!(file_names.filter(|name| !name.ends_with("lock")).collect::<Vec<_>>(), [""; 0]);
     }
 
-    // Recover, and give the other machines the new address with the command that the recovery prints.
+    // Recover, and give the other machines the new address with the command that the recovery
+    // prints.
     let advice = site.run(machine, &format!("{line} {}", options(&site))).succeeds().stderr;
-    let arguments = advice.lines().find_map(|line| line.split_once("run: dfs-cli set-address")).unwrap().1;
+    let arguments =
+        advice.lines().find_map(|line| line.split_once("run: dfs-cli set-address")).unwrap().1;
     for other in (2..=4).filter(|other| *other != machine) {
         site.run(other, &format!("set-address{arguments}")).succeeds();
     }
@@ -264,14 +314,16 @@ fn a_disk_is_not_removed_if_the_others_have_no_space() {
     // Make machine 3's disks look full.
     site.stop(3);
     let settings = site.path("m3/machine.toml");
-    let text =
-        fs::read_to_string(&settings).unwrap().replace("reserve_bytes = \"0\"", "reserve_bytes = \"1000000GiB\"");
+    let text = fs::read_to_string(&settings)
+        .unwrap()
+        .replace("reserve_bytes = \"0\"", "reserve_bytes = \"1000000GiB\"");
     fs::write(settings, text).unwrap();
     site.start_unchanged(3);
     site.problem("storage_disks_full");
 
     let nodes = site.json("nodes");
-    let fullest = (2..4).max_by_key(|index| nodes["storage"][index]["used_bytes"].as_u64()).unwrap() + 1;
+    let fullest =
+        (2..4).max_by_key(|index| nodes["storage"][index]["used_bytes"].as_u64()).unwrap() + 1;
     site.run(3, &format!("disks remove storage-{fullest}")).fails(6, "the other disks lack about");
     assert!(!site.problems().contains(&"storage_nodes_draining".to_owned()));
 }
@@ -287,10 +339,18 @@ fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
     assert!(cluster.run(&["status"]).stdout.contains("gateway-1 on h1 is running"));
 
     let hosts = |role: &str| {
-        Value::from_iter(cluster.json(&["nodes"])[role].as_array().unwrap().iter().map(|node| node["host"].clone()))
+        Value::from_iter(
+            cluster.json(&["nodes"])[role]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|node| node["host"].clone()),
+        )
     };
     assert_eq!(hosts("storage"), serde_json::json!(["h1", "h1", "h2", "h2", "h3", "h3"]));
-    wait_until("all hosts have reported", || hosts("metadata") == serde_json::json!(["h1", "h2", "h3"]));
+    wait_until("all hosts have reported", || {
+        hosts("metadata") == serde_json::json!(["h1", "h2", "h3"])
+    });
 
     let get = |address: &str, path: &str| {
         let mut stream = TcpStream::connect(address).unwrap();
@@ -302,10 +362,13 @@ fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
     };
 
     let metadata_address = cluster.address("metadata-1");
-    let targets = || serde_json::from_str::<Vec<Value>>(&get(&metadata_address, "/targets")).unwrap_or_default();
+    let targets = || {
+        serde_json::from_str::<Vec<Value>>(&get(&metadata_address, "/targets")).unwrap_or_default()
+    };
     wait_until("all nodes are targets", || targets().len() == 9);
     for target in targets() {
-        let (role, number) = target["labels"]["instance"].as_str().unwrap().split_once('-').unwrap();
+        let (role, number) =
+            target["labels"]["instance"].as_str().unwrap().split_once('-').unwrap();
         let metrics = get(target["targets"][0].as_str().unwrap(), "/metrics");
         assert!(metrics.contains(&format!("role=\"{role}\",node=\"{number}\"")), "{target}");
     }
@@ -313,7 +376,9 @@ fn a_local_cluster_has_hosts_whose_gateways_and_metrics_the_cluster_knows() {
     // The service does not start a node that was stopped.
     cluster.launcher(&["kill", "gateway-1"]).succeeds();
     wait_until("the gateway is down", || gateway() == "down");
-    assert!(cluster.run(&["status"]).stdout.contains("no S3 requests are served by gateway-1 on h1"));
+    assert!(
+        cluster.run(&["status"]).stdout.contains("no S3 requests are served by gateway-1 on h1")
+    );
 
     cluster.run(&["maintenance", "--host", "h1"]).succeeds();
     assert_eq!(gateway(), "in maintenance");
@@ -331,7 +396,13 @@ fn a_local_node_that_ends_while_it_starts_is_named_with_its_last_message() {
     cluster.launcher(&["down"]).succeeds();
     fs::write(cluster.settings_file("storage-1"), "node = 1\n").unwrap();
 
-    cluster.launcher(&["up", "-d"]).fails(1, "storage-1 ended while it was starting; last log message: ");
-    let status: Value = serde_json::from_str(&cluster.launcher(&["status", "--json"]).succeeds().stdout).unwrap();
-    assert!(status["nodes"].as_array().unwrap().iter().all(|node| node["pid"].is_null()), "{status}");
+    cluster
+        .launcher(&["up", "-d"])
+        .fails(1, "storage-1 ended while it was starting; last log message: ");
+    let status: Value =
+        serde_json::from_str(&cluster.launcher(&["status", "--json"]).succeeds().stdout).unwrap();
+    assert!(
+        status["nodes"].as_array().unwrap().iter().all(|node| node["pid"].is_null()),
+        "{status}"
+    );
 }

@@ -23,7 +23,9 @@ fn a_join_that_cannot_succeed_says_why_and_uses_nothing_up() {
         let result = site.join(2, invitation, options).fails(code, text);
         assert!(!result.stderr.contains(&line[200..240]), "the error repeats the secret");
         assert!(
-            !site.path("m2/machine.toml").exists() && !site.path("m2/host.key").exists() && !site.path("a2").exists(),
+            !site.path("m2/machine.toml").exists()
+                && !site.path("m2/host.key").exists()
+                && !site.path("a2").exists(),
             "{text}"
         );
     };
@@ -45,14 +47,18 @@ fn a_join_that_cannot_succeed_says_why_and_uses_nothing_up() {
         "the invitation expired",
     );
     assert_refused(
-        &altered_invitation(&|invitation| invitation.addresses = vec!["no-such-host.invalid:7001".parse().unwrap()]),
+        &altered_invitation(&|invitation| {
+            invitation.addresses = vec!["no-such-host.invalid:7001".parse().unwrap()]
+        }),
         "--data a2",
         5,
         "cannot resolve",
     );
     let other_address = format!("{}:7001", other_site.address(1));
     assert_refused(
-        &altered_invitation(&|invitation| invitation.addresses = vec![other_address.parse().unwrap()]),
+        &altered_invitation(&|invitation| {
+            invitation.addresses = vec![other_address.parse().unwrap()]
+        }),
         "--data a2",
         6,
         "of another cluster",
@@ -114,7 +120,8 @@ fn an_interrupted_join_or_init_is_repeated() {
     site.start(1);
     site.until_reachable(1);
 
-    // Make `join` fail to write `machine.toml`, after the cluster has counted the invitation as used.
+    // Make `join` fail to write `machine.toml`, after the cluster has counted the invitation as
+    // used.
     let line = site.invite("storage");
     fs::create_dir_all(site.path("m2/machine.toml.new/blocked")).unwrap();
     site.join(2, &line, "--data a2").fails(8, "machine.toml");
@@ -148,7 +155,10 @@ fn an_invitation_in_pieces_works_and_no_error_repeats_one() {
         line.clone(),
     ] {
         let result = site.run(2, &wrong_command);
-        assert!(result.code != 0 && !result.stderr.contains(&line[line.len() - 40..]), "{result:?}");
+        assert!(
+            result.code != 0 && !result.stderr.contains(&line[line.len() - 40..]),
+            "{result:?}"
+        );
     }
 
     site.join(2, &format!("{first_half} {second_half}"), "--data a2").succeeds();
@@ -159,15 +169,20 @@ fn inviting_a_user_with_the_name_of_an_administrator_warns() {
     let site = Site::founded("a1");
     site.admin(&format!("join {} --client-file bob.toml", site.invite("admin bob"))).succeeds();
 
-    let warns = |line| site.admin(line).succeeds().stderr.contains("warning: an administrator is called");
-    assert_eq!(["invite user admin", "users add bob", "invite user alice"].map(warns), [true, true, false]);
+    let warns =
+        |line| site.admin(line).succeeds().stderr.contains("warning: an administrator is called");
+    assert_eq!(
+        ["invite user admin", "users add bob", "invite user alice"].map(warns),
+        [true, true, false]
+    );
 }
 
 #[test]
 fn a_build_that_is_too_old_does_not_join_and_uses_up_no_invitation() {
     let site = Site::new();
-    let newer_command =
-        |machine, line: &str| site.command_of(build(env!("CARGO_BIN_EXE_dfs-next-release")), machine, line);
+    let newer_command = |machine, line: &str| {
+        site.command_of(build(env!("CARGO_BIN_EXE_dfs-next-release")), machine, line)
+    };
     CommandResult::run(newer_command(1, &format!("init --data a1 {}", site.host(1)))).succeeds();
     site.start_as(1, newer_command(1, "serve"));
     site.until_whole(1, 1);

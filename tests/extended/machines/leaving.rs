@@ -11,11 +11,17 @@ fn a_machine_that_cannot_leave_safely_changes_nothing() {
 
     // Machine 4 is a clone of machine 3.
     fs::create_dir(site.path("m4")).unwrap();
-    for entry in fs::read_dir(site.path("m3")).unwrap().flatten().filter(|entry| entry.path().is_file()) {
+    for entry in
+        fs::read_dir(site.path("m3")).unwrap().flatten().filter(|entry| entry.path().is_file())
+    {
         fs::copy(entry.path(), site.path("m4").join(entry.file_name())).unwrap();
     }
     let file = site.path("m4/machine.toml");
-    fs::write(&file, fs::read_to_string(&file).unwrap().replace(&site.address(3), &site.address(4))).unwrap();
+    fs::write(
+        &file,
+        fs::read_to_string(&file).unwrap().replace(&site.address(3), &site.address(4)),
+    )
+    .unwrap();
 
     site.run(4, "leave --yes").fails(6, "if this machine is a clone");
     site.run(4, "disks remove storage-3").fails(6, "if this machine is a clone");
@@ -25,8 +31,10 @@ fn a_machine_that_cannot_leave_safely_changes_nothing() {
     site.stop(2);
     wait_until("the member is silent", || site.problems().iter().any(|kind| kind == "host_down"));
     site.run(3, "leave --yes").fails(6, "no majority without metadata-3");
-    // Guarantee A90. Uploads need only one replica here, so the refusal can only be about the metadata majority.
-    site.admin("maintenance --host m3").fails(6, "metadata-3 is needed: without it, the cluster would stop");
+    // Guarantee A90. Uploads need only one replica here, so the refusal can only be about the
+    // metadata majority.
+    site.admin("maintenance --host m3")
+        .fails(6, "metadata-3 is needed: without it, the cluster would stop");
 
     site.admin("certs revoke m3/host.pem").succeeds();
     site.run(3, "leave --yes").fails(11, "cannot check that its data has moved");
@@ -41,7 +49,9 @@ fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
     site.admin(&format!("meta backup {}", site.path("backup").display())).succeeds();
     site.run(2, "disks add c --same-disk").succeeds();
     site.start(2);
-    wait_until("the nodes have registered", || ["b/NODE", "c/NODE"].iter().all(|name| site.path(name).exists()));
+    wait_until("the nodes have registered", || {
+        ["b/NODE", "c/NODE"].iter().all(|name| site.path(name).exists())
+    });
 
     site.stop(2);
     site.stop(1);
@@ -51,7 +61,9 @@ fn a_disk_that_recovered_metadata_does_not_know_is_not_taken_for_empty() {
     site.run(2, "certs renew --recovery-key recovery.key").succeeds();
     site.until_reachable(2);
 
-    for line in ["disks remove b", "disks remove c", "disks replace b new --same-disk", "leave --yes"] {
+    for line in
+        ["disks remove b", "disks remove c", "disks replace b new --same-disk", "leave --yes"]
+    {
         site.run(2, line).fails(6, "its disk may have chunks");
     }
 

@@ -1,10 +1,12 @@
-//! Tests guarantee 166 (`docs/GUARANTEES.md`): this build works with the data of each release in `formats/releases`.
+//! Tests guarantee 166 (`docs/GUARANTEES.md`): this build works with the data of each release in
+//! `formats/releases`.
 //!
-//! Machines 1, 2 and 4 each have a metadata node and two disks, and machine 3 is a gateway. Machine 5 is another cluster, with a mirror in
-//! each direction. Release 0.1.0 has only one metadata node and three disks, on the machines 1 and 2.
+//! Machines 1, 2 and 4 each have a metadata node and two disks, and machine 3 is a gateway. Machine
+//! 5 is another cluster, with a mirror in each direction. Release 0.1.0 has only one metadata node
+//! and three disks, on the machines 1 and 2.
 //!
-//! The stored certificates expire, so each test gets new ones from the recovery key. The trash does not expire, because cluster time stops
-//! with the cluster.
+//! The stored certificates expire, so each test gets new ones from the recovery key. The trash does
+//! not expire, because cluster time stops with the cluster.
 
 mod recording;
 
@@ -31,7 +33,8 @@ const SERVERS: [u8; 3] = [1, 2, 4];
 const DISKS: [&str; 6] = ["a1", "b1", "a2", "b2", "a4", "b4"];
 /// The directories with the recorded files.
 ///
-/// The first was written before the Raft snapshot, and is the source of a mirror. The second was written after the snapshot.
+/// The first was written before the Raft snapshot, and is the source of a mirror. The second was
+/// written after the snapshot.
 const DIRECTORIES: [&str; 2] = ["in-snapshot", "in-log"];
 /// The file that maps command lines to the JSON that the release printed for them.
 const OUTPUTS: &str = "outputs.json";
@@ -42,7 +45,10 @@ const LARGE_BYTES: usize = 1_200_000;
 ///
 /// Never change this function: the recorded files contain its output.
 fn content(name: &str, length: usize) -> Vec<u8> {
-    (0_u32..).flat_map(|page| format!("{:.<4095}\n", format!("{name} {page}")).into_bytes()).take(length).collect()
+    (0_u32..)
+        .flat_map(|page| format!("{:.<4095}\n", format!("{name} {page}")).into_bytes())
+        .take(length)
+        .collect()
 }
 
 /// A metadata node of a [`StoredCluster`].
@@ -67,7 +73,10 @@ fn for_each_release(test: impl Fn(&StoredCluster)) {
     let mut releases = dfs_formats::releases();
     releases.retain(|release| !release.ends_with("unreleased"));
     let version = env!("CARGO_PKG_VERSION");
-    assert!(releases.iter().any(|release| release.ends_with(version)), "run `scripts/record-formats {version}`");
+    assert!(
+        releases.iter().any(|release| release.ends_with(version)),
+        "run `scripts/record-formats {version}`"
+    );
 
     for release in releases {
         eprintln!("the data of {}", release.display());
@@ -75,7 +84,10 @@ fn for_each_release(test: impl Fn(&StoredCluster)) {
         let metadata = SERVERS
             .into_iter()
             .zip(1..)
-            .map(|(machine, id)| MetadataNode { machine, directory: format!("m{machine}/metadata-{id}") })
+            .map(|(machine, id)| MetadataNode {
+                machine,
+                directory: format!("m{machine}/metadata-{id}"),
+            })
             .filter(|node| site.path(&node.directory).exists())
             .collect();
         let disks = DISKS.into_iter().filter(|disk| site.path(disk).exists()).collect();
@@ -98,7 +110,8 @@ impl StoredCluster {
     }
 
     fn until_readable(&self) {
-        // Read the replicas first, because a node can count as alive before it has registered its new address.
+        // Read the replicas first, because a node can count as alive before it has registered its
+        // new address.
         wait_until("all copies are readable", || self.site.admin("verify --all").code == 0);
         self.site.until_whole(self.metadata.len(), self.disks.len());
     }
@@ -114,7 +127,11 @@ impl StoredCluster {
 
         let settings = site.json("settings show");
         for (key, days) in [("delete_grace_ms", 7), ("upload_expiry_ms", 9)] {
-            let setting = settings["settings"].as_array().unwrap().iter().find(|setting| setting["key"] == key);
+            let setting = settings["settings"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .find(|setting| setting["key"] == key);
             assert_eq!(setting.unwrap()["value"], days * DAY_MS);
         }
 
@@ -168,7 +185,9 @@ fn until_coded(site: &Site, files: usize) {
 /// Returns true if `new` is `old`, except for added fields.
 fn extends(new: &Value, old: &Value) -> bool {
     match (new, old) {
-        (Value::Object(_), Value::Object(old)) => old.iter().all(|(key, old)| extends(&new[key], old)),
+        (Value::Object(_), Value::Object(old)) => {
+            old.iter().all(|(key, old)| extends(&new[key], old))
+        }
         (Value::Array(new), Value::Array(old)) => {
             new.len() == old.len() && new.iter().zip(old).all(|(new, old)| extends(new, old))
         }
@@ -226,8 +245,12 @@ fn check_objects(site: &Site) {
     site.s3("PUT", "/bucket/object").body("three").send().succeeds();
 
     let versions = get("/bucket?versions&prefix=object").values("VersionId");
-    let responses = versions.iter().map(|id| site.s3("GET", &format!("/bucket/object?versionId={id}")).send());
-    let texts: Vec<_> = responses.filter(|response| response.status == 200).map(|response| response.text()).collect();
+    let responses =
+        versions.iter().map(|id| site.s3("GET", &format!("/bucket/object?versionId={id}")).send());
+    let texts: Vec<_> = responses
+        .filter(|response| response.status == 200)
+        .map(|response| response.text())
+        .collect();
     assert_eq!(texts, ["three", "two", "one"]);
     assert_eq!(versions.len(), 4, "one is a delete marker");
 
@@ -248,9 +271,11 @@ async fn the_directories_of_each_release_are_read_and_written() {
         let alice = ClusterFile::find(&site.path("alice.toml")).unwrap().identity().unwrap();
         assert_eq!(alice.peer().name, "alice");
 
-        // Let the stored issuer sign a new user's certificate. Skip this if the local clock is before the release, because the issuer is not valid then.
+        // Let the stored issuer sign a new user's certificate. Skip this if the local clock is
+        // before the release, because the issuer is not valid then.
         if alice.expires().0 - CERTIFICATE_VALIDITY_MS <= now.0 {
-            site.admin(&format!("join {} --client-file bob.toml", site.invite("user bob"))).succeeds();
+            site.admin(&format!("join {} --client-file bob.toml", site.invite("user bob")))
+                .succeeds();
             site.admin("ls home/bob --cluster bob.toml").succeeds();
             if stored.has_level_2() {
                 stored.continue_mirrors();
@@ -261,7 +286,10 @@ async fn the_directories_of_each_release_are_read_and_written() {
             // Stop one host, so that reads must rebuild its chunks from the stored parity.
             assert_eq!(site.stop(SERVERS[2]), Some(0));
             for directory in DIRECTORIES {
-                site.assert_content(&format!("{directory}/large"), &content(directory, LARGE_BYTES));
+                site.assert_content(
+                    &format!("{directory}/large"),
+                    &content(directory, LARGE_BYTES),
+                );
             }
         }
     });
@@ -290,8 +318,13 @@ fn the_backup_of_each_release_is_recovered() {
         }
 
         let lost_option = if other_nodes.is_empty() { "" } else { "--lost metadata-2,metadata-3" };
-        site.run(1, &format!("meta recover --from metadata.backup --recovery-key recovery.key {lost_option}"))
-            .succeeds();
+        site.run(
+            1,
+            &format!(
+                "meta recover --from metadata.backup --recovery-key recovery.key {lost_option}"
+            ),
+        )
+        .succeeds();
         site.start(1);
         for node in other_nodes {
             let (_, name) = node.directory.split_once('/').unwrap();
@@ -320,7 +353,10 @@ fn the_backup_of_each_release_is_recovered() {
 #[test]
 fn invitation_encodings_are_those_of_the_releases() {
     let mut catalog = Catalog::default();
-    catalog.set_list::<HostAddress>("text", &["10.0.0.1:7001", "example.com:7001"].map(|text| text.parse().unwrap()));
+    catalog.set_list::<HostAddress>(
+        "text",
+        &["10.0.0.1:7001", "example.com:7001"].map(|text| text.parse().unwrap()),
+    );
     let invitation = catalog.sample::<Invitation>().value;
     catalog.text("invitation line", invitation.reveal());
     assert_eq!(invitation.reveal().parse(), Ok(invitation));

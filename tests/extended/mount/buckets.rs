@@ -21,8 +21,11 @@ fn mounted(name: &str) -> (S3, Mounted) {
 /// `key` must not be the prefix of another key.
 fn versions(s3: &S3, mounted: &Mounted, key: &str) -> Vec<Vec<u8>> {
     let bucket = &mounted.prefix;
-    let ids = s3.get(&format!("/{bucket}?versions&prefix={key}")).send().succeeds().values("VersionId");
-    ids.iter().map(|id| s3.get(&format!("/{bucket}/{key}?versionId={id}")).send().succeeds().body).collect()
+    let ids =
+        s3.get(&format!("/{bucket}?versions&prefix={key}")).send().succeeds().values("VersionId");
+    ids.iter()
+        .map(|id| s3.get(&format!("/{bucket}/{key}?versionId={id}")).send().succeeds().body)
+        .collect()
 }
 
 #[test]
@@ -72,7 +75,8 @@ fn only_close_and_fsync_store_a_version() {
     needs!("perl");
     let (s3, mounted) = mounted("mount-drafts");
 
-    // Writing at offset 0 ends the streaming upload. The mount must store the earlier bytes then, but not publish them.
+    // Writing at offset 0 ends the streaming upload. The mount must store the earlier bytes then,
+    // but not publish them.
     mounted.run(
         r#"echo old > large; perl -MIO::Handle -e '
         sub stored { length `$ENV{DFS} cat $ENV{PREFIX}/$_[0]` }

@@ -22,10 +22,17 @@ fn a_mount_continues_with_a_renewed_certificate_and_ends_with_a_revoked_one() {
         fs::copy(cluster.path().join("certs").join(name), scratch.path().join(name)).unwrap();
     }
     cluster
-        .run(&["certs", "issue", "--role", "admin", "--name", "laptop", "--days", "9", "--dir", directory])
+        .run(&[
+            "certs", "issue", "--role", "admin", "--name", "laptop", "--days", "9", "--dir",
+            directory,
+        ])
         .succeeds();
     let default_client_file = fs::read_to_string(cluster.path().join("client.toml")).unwrap();
-    fs::write(&file, default_client_file.replace("certs/client.", "admin-laptop.").replace("certs/", "")).unwrap();
+    fs::write(
+        &file,
+        default_client_file.replace("certs/client.", "admin-laptop.").replace("certs/", ""),
+    )
+    .unwrap();
     let file = file.to_str().unwrap();
 
     let mounted = Mounted::new(Arc::clone(&cluster), &["--cluster", file]);
@@ -38,14 +45,23 @@ fn a_mount_continues_with_a_renewed_certificate_and_ends_with_a_revoked_one() {
     cluster.run(&["certs", "renew", "--dir", directory]).succeeds();
     let listing = cluster.run(&["certs", "list", "--cluster", file]).succeeds().stdout;
     let (authority_section, cluster_section) = listing.split_once("\n\n").unwrap();
-    assert!(authority_section.contains(old_key) && authority_section.matches("admin laptop").count() == 2, "{listing}");
+    assert!(
+        authority_section.contains(old_key)
+            && authority_section.matches("admin laptop").count() == 2,
+        "{listing}"
+    );
     assert!(cluster_section.contains(old_key), "{listing}");
 
-    wait_until("the mount has reloaded", || mounted.log().contains("using the renewed certificate"));
+    wait_until("the mount has reloaded", || {
+        mounted.log().contains("using the renewed certificate")
+    });
     cluster.run(&["certs", "revoke", old_key]).succeeds();
     mounted.run("echo 2 >after; is 1 cat before");
     assert_eq!(mounted.stored("after"), b"2\n");
 
     cluster.run(&["certs", "revoke", file]).succeeds();
-    assert_eq!(fs::create_dir(mounted.path("late")).unwrap_err().kind(), std::io::ErrorKind::PermissionDenied);
+    assert_eq!(
+        fs::create_dir(mounted.path("late")).unwrap_err().kind(),
+        std::io::ErrorKind::PermissionDenied
+    );
 }

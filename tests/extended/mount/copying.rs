@@ -16,7 +16,11 @@ const M: u64 = MIB as u64;
 fn moved_bytes(mount: &Mounted) -> u64 {
     let counts = fs::read_to_string(format!("/proc/{}/io", mount.process.id())).unwrap();
     // Add up the lines `rchar` and `wchar`.
-    counts.lines().filter_map(|line| line.split_once("char: ")).map(|(_, count)| count.parse::<u64>().unwrap()).sum()
+    counts
+        .lines()
+        .filter_map(|line| line.split_once("char: "))
+        .map(|(_, count)| count.parse::<u64>().unwrap())
+        .sum()
 }
 
 #[test]
@@ -40,7 +44,8 @@ fn a_copy_moves_no_bytes() {
     copy(&source, 7, &file, 2, M).unwrap();
     copy(&file, 1, &file, 2 * M, M).unwrap();
     source.write_all_at(b"unstored", 3 * M - 8).unwrap();
-    // Write through the other mount, so that the next commit finds a revision that this mount does not know.
+    // Write through the other mount, so that the next commit finds a revision that this mount does
+    // not know.
     open(&other.path("parts")).unwrap().write_all_at(b"end", 5 * M).unwrap();
     copy(&source, 2 * M, &file, 3 * M, 9 * M).unwrap();
     assert!(moved_bytes(&mount) - before < M / 8);
@@ -61,7 +66,10 @@ fn holes_are_found_before_and_after_changes_are_stored() {
     needs!();
     let mount = Mounted::shared();
     let file = open(&mount.path("f")).unwrap();
-    file.write_all_at(&bytes(MIB, 1), M).and_then(|()| file.set_len(10 * M)).and_then(|()| file.sync_all()).unwrap();
+    file.write_all_at(&bytes(MIB, 1), M)
+        .and_then(|()| file.set_len(10 * M))
+        .and_then(|()| file.sync_all())
+        .unwrap();
 
     fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, M + 10, 20).unwrap();
     file.write_all_at(b"more", 2 * M).and_then(|()| file.write_all_at(b"far", 4 * M)).unwrap();
@@ -76,7 +84,10 @@ fn holes_are_found_before_and_after_changes_are_stored() {
             offset = seek(&file, SeekFrom::Hole(start)).unwrap();
             data_ranges.push(start..offset);
         }
-        assert_eq!(data_ranges, [M..M + 10, M + 30..2 * M + 4, 4 * M..4 * M + 3, 6 * M..6 * M + 4096]);
+        assert_eq!(
+            data_ranges,
+            [M..M + 10, M + 30..2 * M + 4, 4 * M..4 * M + 3, 6 * M..6 * M + 4096]
+        );
         assert_eq!(
             [9 * M, 10 * M].map(|position| seek(&file, SeekFrom::Hole(position))),
             [Ok(9 * M), Err(Errno::NXIO)]
@@ -93,7 +104,9 @@ fn cp_skips_the_holes_of_a_large_file() {
     mount.run("printf first >f; truncate -s 2G f; printf middle >>f; truncate -s 4G f");
 
     let before = moved_bytes(&mount);
-    mount.run(r#"cp f g; cp g "$LOCAL/g"; is 4294967296 stat -c %s g; is first head -c 5 "$LOCAL/g""#);
+    mount.run(
+        r#"cp f g; cp g "$LOCAL/g"; is 4294967296 stat -c %s g; is first head -c 5 "$LOCAL/g""#,
+    );
     assert!(moved_bytes(&mount) - before < 8 * M);
 
     mount.run(r#"is middle dd if="$LOCAL/g" bs=1 skip=2G count=6 status=none; rm f g"#);

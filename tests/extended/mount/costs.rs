@@ -33,7 +33,9 @@ fn cost(mount: &Mounted, work: impl FnOnce()) -> Cost {
     let read_counters = || {
         let pages = addresses.each_ref().map(|address| metrics(address)).concat();
         let count = |label: &str| -> u64 {
-            let lines = pages.lines().filter(|line| line.starts_with("dfs_requests_total") && line.contains(label));
+            let lines = pages
+                .lines()
+                .filter(|line| line.starts_with("dfs_requests_total") && line.contains(label));
             lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
         };
         Counters {
@@ -75,12 +77,17 @@ fn small_files_are_created_read_listed_and_removed_with_few_requests() {
     let first = Mounted::new(Cluster::start(1, 1), &[]);
     let second = first.again(&[]);
 
-    let create = "for writer in {1..8}; do head -c 80K /dev/urandom | split -b 4K - $writer & done; wait";
+    let create =
+        "for writer in {1..8}; do head -c 80K /dev/urandom | split -b 4K - $writer & done; wait";
     let create_cost = cost(&first, || first.run(create));
     assert!(create_cost.entries <= FILES + 5 + 2 * create_cost.seconds, "{create_cost:?}");
-    assert!(create_cost.refreshes <= 8 * (1 + create_cost.seconds), "the directory stays cached: {create_cost:?}");
+    assert!(
+        create_cost.refreshes <= 8 * (1 + create_cost.seconds),
+        "the directory stays cached: {create_cost:?}"
+    );
 
-    let names: Vec<_> = fs::read_dir(&first.root).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    let names: Vec<_> =
+        fs::read_dir(&first.root).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names.len() as u64, FILES);
     let read_cost = cost(&second, || {
         for name in &names {
@@ -90,7 +97,9 @@ fn small_files_are_created_read_listed_and_removed_with_few_requests() {
     // On a busy machine, caches that expire cost about two requests per second.
     assert!(read_cost.requests <= 2 * FILES + 4 * read_cost.seconds, "{read_cost:?}");
 
-    wait_until("`ls -l` needs no request for each file", || cost(&second, || second.run("ls -l")).requests < 10);
+    wait_until("`ls -l` needs no request for each file", || {
+        cost(&second, || second.run("ls -l")).requests < 10
+    });
 
     let remove_cost = cost(&second, || {
         for name in &names {

@@ -40,17 +40,26 @@ fn a_writer_outlives_all_parts_and_a_killed_mount_comes_back() {
         kubelet.end_mount(&volume, signal);
         kubelet.start_parts();
         wait_until("both pods have the volume", || {
-            [&writer, &reader].iter().all(|pod| fs::read(pod.join("file")).is_ok_and(|content| content == b"xxx"))
+            [&writer, &reader]
+                .iter()
+                .all(|pod| fs::read(pod.join("file")).is_ok_and(|content| content == b"xxx"))
         });
         fs::write(writer.join("new"), "").unwrap();
-        assert_eq!(fs::write(reader.join("new"), "").unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
+        assert_eq!(
+            fs::write(reader.join("new"), "").unwrap_err().kind(),
+            ErrorKind::ReadOnlyFilesystem
+        );
         assert_eq!(kubelet.mounts().len(), 3 + 2 * round, "each target gets one further mount");
     }
 
     // A new pod cannot start while the mount hangs.
     let mount_process = kubelet.mount_process(&volume);
     suspend(mount_process);
-    kubelet.fails(&kubelet.publishing_of(&volume, "waiting"), Code::UNAVAILABLE, "does not respond");
+    kubelet.fails(
+        &kubelet.publishing_of(&volume, "waiting"),
+        Code::UNAVAILABLE,
+        "does not respond",
+    );
     kubelet.unpublish(&volume, "waiting");
     kill_process(mount_process, Signal::CONT).unwrap();
 
@@ -83,10 +92,13 @@ fn a_pod_with_a_sub_path_ends_after_its_mount_has_come_back() {
 
     for round in 0..3 {
         kubelet.end_mount(&volume, Signal::KILL);
-        wait_until("the pod has its part of the volume", || fs::write(sub_path.join(round.to_string()), "").is_ok());
+        wait_until("the pod has its part of the volume", || {
+            fs::write(sub_path.join(round.to_string()), "").is_ok()
+        });
     }
 
-    // One unmount must be enough, because the kubelet unmounts only once per attempt, and backs off between attempts.
+    // One unmount must be enough, because the kubelet unmounts only once per attempt, and backs off
+    // between attempts.
     rustix::mount::unmount(&sub_path, rustix::mount::UnmountFlags::DETACH).unwrap();
     wait_until("the directory can be removed", || fs::remove_dir(&sub_path).is_ok());
 
@@ -102,18 +114,24 @@ fn the_dead_mount_of_a_sub_path_that_was_replaced_or_removed_is_detached() {
     let file = kubelet.path("kubelet/file");
     let directory = kubelet.path("kubelet/directory");
     for root in [&pod, &kubelet.path("kubelet")] {
-        fs::write(root.join("file"), "old").and_then(|()| fs::create_dir(root.join("directory"))).unwrap();
+        fs::write(root.join("file"), "old")
+            .and_then(|()| fs::create_dir(root.join("directory")))
+            .unwrap();
     }
     rustix::mount::mount_bind(pod.join("file"), &file).unwrap();
     rustix::mount::mount_bind(pod.join("directory"), &directory).unwrap();
 
-    fs::write(pod.join("new"), "new").and_then(|()| fs::rename(pod.join("new"), pod.join("file"))).unwrap();
+    fs::write(pod.join("new"), "new")
+        .and_then(|()| fs::rename(pod.join("new"), pod.join("file")))
+        .unwrap();
     fs::remove_dir(pod.join("directory")).unwrap();
     kubelet.end_mount(&volume, Signal::KILL);
 
     wait_until("the file is no mount point", || fs::remove_file(&file).is_ok());
     wait_until("the directory is no mount point", || fs::remove_dir(&directory).is_ok());
-    wait_until("the pod has the new file", || fs::read(pod.join("file")).is_ok_and(|content| content == b"new"));
+    wait_until("the pod has the new file", || {
+        fs::read(pod.join("file")).is_ok_and(|content| content == b"new")
+    });
 }
 
 /// Tests guarantee A232 (`docs/GUARANTEES.md`).
@@ -133,7 +151,11 @@ fn a_stale_id_and_a_static_volume_delete_nothing() {
         Code::NOT_FOUND,
         "was deleted",
     );
-    kubelet.fails(&CreateSnapshot { source_volume_id: stale_id, name: "s".to_owned() }, Code::NOT_FOUND, "was deleted");
+    kubelet.fails(
+        &CreateSnapshot { source_volume_id: stale_id, name: "s".to_owned() },
+        Code::NOT_FOUND,
+        "was deleted",
+    );
 
     // The driver refuses a volume id of another cluster.
     let (cluster_id, rest) = volume.split_once(':').unwrap();
@@ -157,7 +179,11 @@ fn a_stale_id_and_a_static_volume_delete_nothing() {
         ..kubelet.publishing_of("dfs:csi-ids/shared", "static")
     });
     assert_eq!(kubelet.path("kubelet/static").metadata().unwrap().gid(), 0);
-    kubelet.fails(&kubelet.publishing_of(&volume, "static"), Code::ALREADY_EXISTS, "another volume");
+    kubelet.fails(
+        &kubelet.publishing_of(&volume, "static"),
+        Code::ALREADY_EXISTS,
+        "another volume",
+    );
     kubelet.call(&deletion_of("dfs:csi-ids/shared"));
     assert_eq!(fs::read(kubelet.path("kubelet/static/file")).unwrap(), b"old");
 }
@@ -166,7 +192,9 @@ fn a_stale_id_and_a_static_volume_delete_nothing() {
 fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     let Some(kubelet) = start(Cluster::shared, "csi-limits") else { return };
     let mut claim = CreateVolume { capacity_range: size(1 << 20), ..kubelet.claim("v", None) };
-    claim.parameters.extend([("copies", "2"), ("files", "10")].map(|(key, value)| (key.to_owned(), value.to_owned())));
+    claim.parameters.extend(
+        [("copies", "2"), ("files", "10")].map(|(key, value)| (key.to_owned(), value.to_owned())),
+    );
     let volume_id = kubelet.call(&claim).volume.volume_id;
 
     for (pod, group) in [("first", "2000"), ("second", "3000")] {
@@ -180,10 +208,13 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     assert_eq!(pod.join("file").metadata().unwrap().gid(), 2000);
     assert_eq!(kubelet.cluster.json(&["stat", "csi-limits/v/file"])["replication"], 2);
 
-    let write_more =
-        || File::create(pod.join("more")).and_then(|mut file| file.write_all(b"x").and_then(|()| file.sync_all()));
+    let write_more = || {
+        File::create(pod.join("more"))
+            .and_then(|mut file| file.write_all(b"x").and_then(|()| file.sync_all()))
+    };
     assert_eq!(write_more().unwrap_err().kind(), ErrorKind::QuotaExceeded);
-    let request = NodeGetVolumeStats { volume_id: volume_id.clone(), volume_path: pod.display().to_string() };
+    let request =
+        NodeGetVolumeStats { volume_id: volume_id.clone(), volume_path: pod.display().to_string() };
     wait_until("the volume is reported as full", || {
         kubelet.call(&request).volume_condition.message.contains("is full")
     });
@@ -201,7 +232,10 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     wait_until("the pod has more room", || write_more().is_ok());
 
     kubelet.fails(
-        &CreateVolume { parameters: [("directory".into(), "csi-other".into())].into(), ..claim.clone() },
+        &CreateVolume {
+            parameters: [("directory".into(), "csi-other".into())].into(),
+            ..claim.clone()
+        },
         Code::PERMISSION_DENIED,
         "lacks the right",
     );
@@ -226,7 +260,11 @@ fn a_volume_has_the_size_the_copies_and_the_first_group_that_were_asked_for() {
     kubelet.fails(&claim, Code::INVALID_ARGUMENT, "block volumes");
 
     fs::write(kubelet.path("dfs-csi-controller"), "wrong").unwrap();
-    kubelet.fails(&kubelet.claim("w", None), Code::FAILED_PRECONDITION, "the Secret of the driver is wrong");
+    kubelet.fails(
+        &kubelet.claim("w", None),
+        Code::FAILED_PRECONDITION,
+        "the Secret of the driver is wrong",
+    );
     kubelet.apply_secrets();
     kubelet.create("w", None);
 }
@@ -240,8 +278,10 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
     kubelet.start_pod(&idle_volume, "idle");
     let path = kubelet.start_pod(&busy_volume, "busy").join("report");
 
-    // Write through `tee`. If this process opened the file, other tests' child processes would inherit it, and block when they close it.
-    let mut writer = Command::new("tee").arg(&path).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    // Write through `tee`. If this process opened the file, other tests' child processes would
+    // inherit it, and block when they close it.
+    let mut writer =
+        Command::new("tee").arg(&path).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     let mut input = writer.stdin.take().unwrap();
     let leader = kubelet.cluster.process("metadata-1");
     input.write_all(b"o").unwrap();
@@ -253,7 +293,8 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
     wait_until("a further pod is told why it cannot start", || {
         let outcome = kubelet.try_call(&kubelet.publishing_of(&idle_volume, "further"));
         kubelet.unpublish(&idle_volume, "further");
-        outcome.is_err_and(|status| status.to_string().contains("the storage cluster is unavailable"))
+        outcome
+            .is_err_and(|status| status.to_string().contains("the storage cluster is unavailable"))
     });
 
     kubelet.end_pod(&idle_volume, "idle");
@@ -263,6 +304,11 @@ fn unstaging_without_a_quorum_names_the_files_that_are_not_stored() {
     kill_process(leader, Signal::CONT).unwrap();
     drop(input);
     assert!(writer.wait().unwrap().success());
-    wait_until("the volume is unstaged", || kubelet.try_call(&kubelet.unstaging_of(&busy_volume)).is_ok());
-    assert_eq!((kubelet.cluster.get("csi/busy/report"), kubelet.mounts()), (b"one".to_vec(), Vec::new()));
+    wait_until("the volume is unstaged", || {
+        kubelet.try_call(&kubelet.unstaging_of(&busy_volume)).is_ok()
+    });
+    assert_eq!(
+        (kubelet.cluster.get("csi/busy/report"), kubelet.mounts()),
+        (b"one".to_vec(), Vec::new())
+    );
 }

@@ -19,13 +19,17 @@ fn the_death_of_a_storage_node_and_of_the_leader_is_only_a_pause() {
     let kill = |node| format!(r#"echo ".system $DFS cluster kill {node} --dir $DFS_CLUSTER &""#);
     let kill_storage = kill("storage-2");
     let kill_leader = kill(&leader);
-    mount.run(&format!("{{ {INSERTS}; {kill_storage}; {INSERTS}; {kill_leader}; {INSERTS}; }} | sqlite3 -bail db"));
+    mount.run(&format!(
+        "{{ {INSERTS}; {kill_storage}; {INSERTS}; {kill_leader}; {INSERTS}; }} | sqlite3 -bail db"
+    ));
     writer.stdin.as_mut().unwrap().write_all(&content).unwrap();
     ended(writer).succeeds();
 
     assert_ne!(mount.cluster.leader(), leader);
     assert!(mount.stored("large") == content.repeat(2));
-    mount.again(&[]).run("is $'ok\\n120' sqlite3 db 'pragma integrity_check; select count(*) from t'");
+    mount
+        .again(&[])
+        .run("is $'ok\\n120' sqlite3 db 'pragma integrity_check; select count(*) from t'");
 }
 
 #[test]
@@ -35,7 +39,9 @@ fn without_a_quorum_programs_wait_and_can_be_interrupted() {
     let hasty_mount = patient_mount.again(&["--timeout", "15s"]);
     let mut patient_writer = patient_mount.writer("kept", b"con");
     let mut hasty_writer = hasty_mount.writer("late", b"con");
-    let control = |verb| ["metadata-1", "metadata-2"].map(|node| patient_mount.cluster.launcher(&[verb, node]));
+    let control = |verb| {
+        ["metadata-1", "metadata-2"].map(|node| patient_mount.cluster.launcher(&[verb, node]))
+    };
 
     control("kill");
     for writer in [&mut patient_writer, &mut hasty_writer] {
@@ -44,7 +50,10 @@ fn without_a_quorum_programs_wait_and_can_be_interrupted() {
     let blocked_reader = patient_mount.shell("exec cat missing").spawn().unwrap();
     ended(hasty_writer).fails(1, "Input/output error");
     signal(&blocked_reader, Signal::TERM);
-    assert_eq!((CommandResult::wait(blocked_reader).code, patient_writer.try_wait().unwrap()), (-1, None));
+    assert_eq!(
+        (CommandResult::wait(blocked_reader).code, patient_writer.try_wait().unwrap()),
+        (-1, None)
+    );
 
     control("restart");
     ended(patient_writer).succeeds();
@@ -62,7 +71,8 @@ fn a_killed_mount_loses_nothing_that_was_synced_and_can_be_started_again() {
     mount.process.kill().and_then(|()| mount.process.wait()).unwrap();
     ended(writer).fails(1, "not connected");
 
-    let mut command = mount.cluster.command(&["mount", "-d", "--log", "/dev/null", "--prefix", &mount.prefix]);
+    let mut command =
+        mount.cluster.command(&["mount", "-d", "--log", "/dev/null", "--prefix", &mount.prefix]);
     command.arg(&mount.root);
     CommandResult::run(command).succeeds();
     mount.run("is synced cat f");

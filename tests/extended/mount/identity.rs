@@ -41,7 +41,8 @@ fn a_directory_that_another_machine_has_removed_does_not_come_back() {
     // If the file was stored before the removal, it is in the trash, and can still be written.
     let result = ended(writer);
     assert!(
-        result.code == 0 || ["No such file", "Stale file"].iter().any(|message| result.stderr.contains(message)),
+        result.code == 0
+            || ["No such file", "Stale file"].iter().any(|message| result.stderr.contains(message)),
         "{result:?}"
     );
     assert_eq!(first.cluster.names(&format!("{}/", first.prefix)), [format!("{}/", first.prefix)]);

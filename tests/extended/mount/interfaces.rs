@@ -21,19 +21,34 @@ fn s3_guesses_types_and_names_the_link_that_keeps_a_bucket() {
     let (s3, mounted) = bucket("doors-types");
     mounted.run("echo '<p>' > index.html; echo x > plain; mkdir d; ln -s nowhere d/link");
 
-    let type_of = |key: &str| s3.head(&format!("/doors-types/{key}")).send().header("content-type").map(str::to_owned);
-    assert_eq!([type_of("index.html").unwrap(), type_of("plain").unwrap()], ["text/html", "application/octet-stream"]);
+    let type_of = |key: &str| {
+        s3.head(&format!("/doors-types/{key}")).send().header("content-type").map(str::to_owned)
+    };
+    assert_eq!(
+        [type_of("index.html").unwrap(), type_of("plain").unwrap()],
+        ["text/html", "application/octet-stream"]
+    );
 
     mounted.run(r#"rm index.html plain; mv d/link .; rmdir d; fails 'still has link' $DFS s3 bucket remove $PREFIX"#);
-    assert!(s3.delete("/doors-types").send().fails(409, "BucketNotEmpty").text().contains("still has link"));
-    assert!(s3.get("/doors-none").send().fails(404, "NoSuchBucket").text().contains("s3 bucket adopt"));
+    assert!(
+        s3.delete("/doors-types")
+            .send()
+            .fails(409, "BucketNotEmpty")
+            .text()
+            .contains("still has link")
+    );
+    assert!(
+        s3.get("/doors-none").send().fails(404, "NoSuchBucket").text().contains("s3 bucket adopt")
+    );
 }
 
 #[test]
 fn a_key_is_as_old_as_its_name() {
     needs!();
     let (s3, mounted) = bucket("doors-times");
-    mounted.run("mkdir old; echo x > a; echo x > old/b; sleep 1.1; echo x > mark; mv a moved; mv old new");
+    mounted.run(
+        "mkdir old; echo x > a; echo x > old/b; sleep 1.1; echo x > mark; mv a moved; mv old new",
+    );
 
     let time = |key: &str| s3.get("/doors-times").query("prefix", key).send().value("LastModified");
     assert!(time("moved") >= time("mark") && time("new/b") >= time("mark"));
@@ -88,7 +103,8 @@ fn undelete_restores_a_tree_in_a_bucket_with_versioning() {
 
     let versions = s3.get("/doors-undelete?versions").send();
     assert!(
-        versions.values("Key") == ["d/", "d/a", "d/b"] && !versions.text().contains("<DeleteMarker>"),
+        versions.values("Key") == ["d/", "d/a", "d/b"]
+            && !versions.text().contains("<DeleteMarker>"),
         "{}",
         versions.text()
     );
@@ -130,8 +146,10 @@ fn file_handles_and_positions_last_across_mounts() {
         return;
     }
     let mounted = Mounted::shared();
-    mounted
-        .run("mkdir -p list a/b; echo bytes > a/b/f; touch list/name-{10..69}; echo x | $DFS put -q - $PREFIX-outside");
+    mounted.run(
+        "mkdir -p list a/b; echo bytes > a/b/f; touch list/name-{10..69}; echo x | $DFS put -q - \
+         $PREFIX-outside",
+    );
     mounted.run_python(&mounted.again(&[]), "extended/mount/interfaces/handles_and_positions.py");
 }
 
@@ -198,7 +216,8 @@ fn mount_all_repairs_a_killed_mount_of_a_named_cluster() {
         return;
     }
 
-    // mount(8) looks for its helpers only in /sbin, so bind a directory over it in a private mount namespace.
+    // mount(8) looks for its helpers only in /sbin, so bind a directory over it in a private mount
+    // namespace.
     Mounted::shared().run(
         r#"echo content > f; cd $LOCAL; mkdir m sbin; ln -s $DFS sbin/mount.dfs; export XDG_CONFIG_HOME=$LOCAL; $DFS cluster add named $DFS_CLUSTER
         echo "named:$PREFIX $LOCAL/m dfs _netdev,noatime,log=$LOCAL/fstab.log 0 0" > fstab; export -f is fails soon
@@ -218,7 +237,8 @@ fn a_gateway_stops_hashing_a_copy_when_its_client_has_gone() {
     let mut connection = gateway.s3.connect();
 
     let idle_ticks = gateway.cpu_ticks();
-    let copy = gateway.s3.put("/doors-endless/copy").header("x-amz-copy-source", "doors-endless/holes");
+    let copy =
+        gateway.s3.put("/doors-endless/copy").header("x-amz-copy-source", "doors-endless/holes");
     connection.write(&copy.header("x-amz-checksum-algorithm", "SHA256").bytes());
     wait_until("the gateway hashes", || gateway.cpu_ticks() > idle_ticks + 50);
 

@@ -8,7 +8,9 @@ use dfs_tests::needs;
 
 /// Runs a script in two mounts at once. `$ME` is 0 in the first mount, and 1 in the second.
 fn run_in_both(first: &Mounted, second: &Mounted, script: &str) {
-    let spawn = |mount: &Mounted, number: u8| mount.shell(&format!("ME={number}; {script}")).spawn().unwrap();
+    let spawn = |mount: &Mounted, number: u8| {
+        mount.shell(&format!("ME={number}; {script}")).spawn().unwrap()
+    };
     let children = [spawn(first, 0), spawn(second, 1)];
 
     for child in children {
@@ -43,8 +45,10 @@ pub fn two_sqlite_writers_keep_every_row() {
         sqlite3 -bail -cmd '.timeout 300000' db"#;
     run_in_both(&first, &second, script);
 
-    second
-        .run("is $'ok\\n30' sqlite3 db 'pragma integrity_check; select count(*) from (select distinct who, n from t)'");
+    second.run(
+        "is $'ok\\n30' sqlite3 db 'pragma integrity_check; select count(*) from (select distinct \
+         who, n from t)'",
+    );
 }
 
 #[test]
@@ -52,16 +56,23 @@ pub fn two_mounts_commit_to_one_git_repository() {
     needs!("git");
     let first = Mounted::shared();
     let second = first.again(&[]);
-    first.run("git init -q --template= -b main; git config user.name test; git config user.email test@example.org");
+    first.run(
+        "git init -q --template= -b main; git config user.name test; git config user.email \
+         test@example.org",
+    );
 
-    // Retry each step, because git fails if the other process holds its lock file or has moved the branch. Avoid `git commit`: it reads the index before locking it, so it can undo a concurrent `git add` on any file system.
+    // Retry each step, because git fails if the other process holds its lock file or has moved the
+    // branch. Avoid `git commit`: it reads the index before locking it, so it can undo a concurrent
+    // `git add` on any file system.
     let script = r#"retry() { for _ in {1..500}; do "$@" && return; sleep 0.0$RANDOM; done; false; }
         commit() { old=$(git rev-parse -q --verify HEAD) || old=; tree=$(git write-tree) &&
             git update-ref HEAD $(git commit-tree -m $1 ${old:+-p $old} $tree) "$old"; }
         for name in $ME-{1..3}; do echo $name >$name; retry git add $name; retry commit $name; done"#;
     run_in_both(&first, &second, script);
 
-    second.run("git fsck --full --strict; is '' git status --short; is 6 eval 'git ls-tree HEAD | wc -l'");
+    second.run(
+        "git fsck --full --strict; is '' git status --short; is 6 eval 'git ls-tree HEAD | wc -l'",
+    );
 }
 
 #[test]
@@ -71,7 +82,8 @@ fn a_mount_that_is_paused_or_killed_loses_its_locks() {
     let second = first.again(&[]);
     let process = first.process.id();
 
-    // The first mount loses a lock in three ways: it is paused beyond its lease, an operator ends its session, and it is killed.
+    // The first mount loses a lock in three ways: it is paused beyond its lease, an operator ends
+    // its session, and it is killed.
     let script = format!(
         r#""$DFS" settings set session_lease_ms=5s; echo old | tee data journal; mkfifo $LOCAL/go
         trap 'kill -CONT {process}' EXIT
@@ -96,7 +108,8 @@ fn locks_return_after_their_lease_if_nobody_has_used_the_files() {
     let second = first.again(&[]);
     let process = first.process.id();
 
-    // The lease expires twice. The lock returns the first time, but not after an operator has ended the session.
+    // The lease expires twice. The lock returns the first time, but not after an operator has ended
+    // the session.
     let script = format!(
         r#""$DFS" settings set session_lease_ms=5s; trap 'kill -CONT {process}' EXIT; cd $LOCAL
         expire() {{ kill -STOP {process}; soon eval '[[ $("$DFS" locks) != *exclusive* ]]'; }}

@@ -11,7 +11,8 @@ use dfs_tests::needs;
 use dfs_tests::s3::S3;
 use futures_util::FutureExt;
 use model::{
-    ACL, CELLS, DIRECTORY_MODE, DIRECTORY_OWNER, Facts, Interface, Interfaces, Kind, METADATA, Operation, Place, Usage,
+    ACL, CELLS, DIRECTORY_MODE, DIRECTORY_OWNER, Facts, Interface, Interfaces, Kind, METADATA,
+    Operation, Place, Usage,
 };
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
@@ -46,7 +47,9 @@ impl RealInterfaces<'_> {
             let target = RealInterfaces::named(s3, place, format!("{}-target", place.directory()));
             let source = &interfaces.mounted.prefix;
             let client_file = dfs_tests::cluster::add_user(&s3.cluster, MIRROR_USER);
-            s3.cluster.run(&["grant", source, "--user", MIRROR_USER, "--allow", "list,read"]).succeeds();
+            s3.cluster
+                .run(&["grant", source, "--user", MIRROR_USER, "--allow", "list,read"])
+                .succeeds();
 
             interfaces.with_client(async |client| {
                 let source = client.mirrors(FileName::new(source).ok());
@@ -63,13 +66,16 @@ impl RealInterfaces<'_> {
     /// Runs `work` with an administrator's client, and blocks until it finishes.
     fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> T) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async { work(&Client::connect(self.s3.cluster.path()).await.unwrap()).await })
+        runtime
+            .block_on(async { work(&Client::connect(self.s3.cluster.path()).await.unwrap()).await })
     }
 
     /// Creates the directory `name`, configures it as `place` requires, and mounts it.
     fn named(s3: &S3, place: Place, name: String) -> RealInterfaces<'_> {
         let run = |line: String| s3.cluster.run(&line.split(' ').collect::<Vec<_>>()).succeeds();
-        let set = |setting: &str, body: &str| s3.put(&format!("/{name}?{setting}")).body(body).send().succeeds();
+        let set = |setting: &str, body: &str| {
+            s3.put(&format!("/{name}?{setting}")).body(body).send().succeeds()
+        };
 
         run(format!("mkdir {name}"));
         if place == Place::Quota {
@@ -79,14 +85,19 @@ impl RealInterfaces<'_> {
         }
 
         if place >= Place::Versioned {
-            set("versioning", "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>");
+            set(
+                "versioning",
+                "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
+            );
         }
         if place == Place::Locked {
-            let rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>";
+            let rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></\
+                        DefaultRetention></Rule>";
             set(
                 "object-lock",
                 &format!(
-                    "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
+                    "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</\
+                     ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
                 ),
             );
         }
@@ -108,7 +119,8 @@ impl RealInterfaces<'_> {
         let Operation { kind, other, bytes, mode, owner, .. } = operation;
 
         match kind {
-            // Write in a shell. If this process opened the file, another test's child process could inherit it, and publish it by closing it.
+            // Write in a shell. If this process opened the file, another test's child process could
+            // inherit it, and publish it by closing it.
             Kind::Store | Kind::Append => {
                 let text: String = bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect();
                 let redirection = if *kind == Kind::Store { ">" } else { ">>" };
@@ -120,7 +132,12 @@ impl RealInterfaces<'_> {
             Kind::Rename => fs::rename(path, self.mounted.path(other)),
             Kind::Chmod => fs::set_permissions(path, Permissions::from_mode(*mode)),
             Kind::Chown => chown(path, Some(owner.0), Some(owner.1)),
-            Kind::SetAcl => Ok(rustix::fs::setxattr(path, ACL_ATTRIBUTE, &ACL, rustix::fs::XattrFlags::empty())?),
+            Kind::SetAcl => Ok(rustix::fs::setxattr(
+                path,
+                ACL_ATTRIBUTE,
+                &ACL,
+                rustix::fs::XattrFlags::empty(),
+            )?),
             Kind::Delete => fs::remove_file(path),
             Kind::Copy | Kind::Undelete => panic!("a mount has no cell for {operation:?}"),
         }
@@ -157,11 +174,20 @@ impl RealInterfaces<'_> {
         let bytes = fs::read(&path).unwrap();
         let owner = (stat.uid(), stat.gid());
 
-        let has_attribute = |attribute: &str| rustix::fs::getxattr(&path, attribute, &mut [0; 64]).is_ok();
-        let metadata =
-            METADATA.into_iter().filter(|key| has_attribute(&format!("{METADATA_ATTRIBUTE}{key}"))).collect();
+        let has_attribute =
+            |attribute: &str| rustix::fs::getxattr(&path, attribute, &mut [0; 64]).is_ok();
+        let metadata = METADATA
+            .into_iter()
+            .filter(|key| has_attribute(&format!("{METADATA_ATTRIBUTE}{key}")))
+            .collect();
 
-        Some(Facts { bytes, mode: stat.mode() & 0o7777, owner, has_acl: has_attribute(ACL_ATTRIBUTE), metadata })
+        Some(Facts {
+            bytes,
+            mode: stat.mode() & 0o7777,
+            owner,
+            has_acl: has_attribute(ACL_ATTRIBUTE),
+            metadata,
+        })
     }
 
     /// Reads an object through the gateway. Returns `None` if it does not exist.
@@ -171,8 +197,10 @@ impl RealInterfaces<'_> {
             return None;
         }
 
-        let metadata =
-            METADATA.into_iter().filter(|key| response.header(&format!("x-amz-meta-{key}")).is_some()).collect();
+        let metadata = METADATA
+            .into_iter()
+            .filter(|key| response.header(&format!("x-amz-meta-{key}")).is_some())
+            .collect();
         Some(Facts { bytes: response.succeeds().body, metadata, ..Facts::default() })
     }
 }
@@ -183,7 +211,9 @@ impl Interfaces for RealInterfaces<'_> {
         let other = self.name(operation.other);
 
         let line = match (operation.interface, operation.kind) {
-            (Interface::Mount, _) => return self.use_mount(operation).map_err(|error| error.to_string()),
+            (Interface::Mount, _) => {
+                return self.use_mount(operation).map_err(|error| error.to_string());
+            }
             (Interface::S3, _) => return self.use_s3(operation),
             (_, Kind::Store) => format!("put - {name} --overwrite"),
             (_, Kind::Append) => format!("append -f - -n {name}"),
@@ -197,7 +227,9 @@ impl Interfaces for RealInterfaces<'_> {
             (_, Kind::Copy) => format!("cp {name} {other} --overwrite"),
             (_, Kind::Delete) => format!("rm {name}"),
             (_, Kind::Undelete) => format!("undelete {name} --overwrite"),
-            (_, Kind::Chmod | Kind::Chown | Kind::SetAcl) => panic!("the command line has no cell for {operation:?}"),
+            (_, Kind::Chmod | Kind::Chown | Kind::SetAcl) => {
+                panic!("the command line has no cell for {operation:?}")
+            }
         };
 
         let arguments: Vec<_> = line.split(' ').collect();
@@ -223,12 +255,16 @@ impl Interfaces for RealInterfaces<'_> {
     }
 
     async fn restore_snapshot(&mut self, name: &str) -> Result<(), String> {
-        self.s3.cluster.run(&["snapshot", "restore", &self.mounted.prefix, name, "--yes"]).succeeds();
+        self.s3
+            .cluster
+            .run(&["snapshot", "restore", &self.mounted.prefix, name, "--yes"])
+            .succeeds();
         Ok(())
     }
 
     async fn mirror(&mut self) -> Result<&mut Self, String> {
-        let MirrorTarget { interfaces: target, client_file } = self.target.as_mut().ok_or("the place has no mirror")?;
+        let MirrorTarget { interfaces: target, client_file } =
+            self.target.as_mut().ok_or("the place has no mirror")?;
 
         let round = target.with_client(async |client| {
             let source = Client::connect(&*client_file).await?;
@@ -259,23 +295,31 @@ fn all_interfaces_agree_with_one_model_in_each_kind_of_place() {
     for place in Place::ALL {
         let mut interfaces = RealInterfaces::new(&s3, place);
         let below = |count| usize::from(random.next().unwrap()) % count;
-        model::run(&mut interfaces, place, 1, below).now_or_never().expect("real doors block").unwrap();
+        model::run(&mut interfaces, place, 1, below)
+            .now_or_never()
+            .expect("real doors block")
+            .unwrap();
 
-        // Remove the mirror. No service runs it, which would make the shared cluster unhealthy for other tests.
+        // Remove the mirror. No service runs it, which would make the shared cluster unhealthy for
+        // other tests.
         if let Some(target) = &interfaces.target {
-            s3.cluster.run(&["mirror", "remove", &target.interfaces.mounted.prefix, "--yes"]).succeeds();
+            s3.cluster
+                .run(&["mirror", "remove", &target.interfaces.mounted.prefix, "--yes"])
+                .succeeds();
         }
     }
 }
 
 #[test]
 fn the_manual_has_the_table_of_the_matrix() {
-    let mut table =
-        "| interface | operation | directory | with a quota | bucket | with snapshots | source of a mirror | with versioning | with object lock |\n".to_owned();
+    let mut table = "| interface | operation | directory | with a quota | bucket | with snapshots \
+                     | source of a mirror | with versioning | with object lock |\n"
+        .to_owned();
     table += "|---|---|---|---|---|---|---|---|---|\n";
     for (interface, kind, operation) in CELLS {
         let cells = Place::ALL.map(|place| {
-            model::refusal(place, interface, kind).map_or("yes".to_owned(), |reason| format!("no: {reason}"))
+            model::refusal(place, interface, kind)
+                .map_or("yes".to_owned(), |reason| format!("no: {reason}"))
         });
         let interface = match interface {
             Interface::Client => "command line",

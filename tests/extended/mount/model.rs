@@ -44,7 +44,14 @@ pub fn copy(
     let end = target_offset + length;
     while target_offset < end {
         let remaining_bytes = (end - target_offset) as usize;
-        if copy_file_range(source, Some(&mut source_offset), target, Some(&mut target_offset), remaining_bytes)? == 0 {
+        if copy_file_range(
+            source,
+            Some(&mut source_offset),
+            target,
+            Some(&mut target_offset),
+            remaining_bytes,
+        )? == 0
+        {
             break;
         }
     }
@@ -60,7 +67,10 @@ fn read_data(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         && start < end
     {
         position = seek(file, SeekFrom::Hole(start))?.min(end);
-        file.read_exact_at(&mut buffer[(start - offset) as usize..(position - offset) as usize], start)?;
+        file.read_exact_at(
+            &mut buffer[(start - offset) as usize..(position - offset) as usize],
+            start,
+        )?;
     }
     Ok(())
 }
@@ -84,10 +94,19 @@ fn perform(path: &Path, file: &mut File, step: Step) -> io::Result<StepResult> {
         250..330 if length_in_file > 0 => {
             map(file, offset, length_in_file)?.copy_from_slice(&new_bytes(length_in_file))
         }
-        330..430 if length_in_file > 0 => buffer.copy_from_slice(&map(file, offset, length_in_file)?),
+        330..430 if length_in_file > 0 => {
+            buffer.copy_from_slice(&map(file, offset, length_in_file)?)
+        }
         430..480 => file.set_len(offset)?,
-        480..510 => fallocate(&*file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, length)?,
-        510..530 => File::options().append(true).open(path)?.write_all(&new_bytes(length as usize))?,
+        480..510 => fallocate(
+            &*file,
+            FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+            offset,
+            length,
+        )?,
+        510..530 => {
+            File::options().append(true).open(path)?.write_all(&new_bytes(length as usize))?
+        }
         530..550 => file.sync_all()?,
         550..560 => *file = open(path)?,
         560..565 => file.set_len(0)?,
@@ -96,11 +115,16 @@ fn perform(path: &Path, file: &mut File, step: Step) -> io::Result<StepResult> {
         // Drop the page cache, or most reads would never reach the mount.
         566..660 => fadvise(&*file, 0, None, Advice::DontNeed)?,
         660..670 => fallocate(&*file, FallocateFlags::empty(), offset, length)?,
-        // Copy more than 64 KiB, because the mount shares only ranges of that size. Within one file, the ranges must not overlap.
+        // Copy more than 64 KiB, because the mount shares only ranges of that size. Within one
+        // file, the ranges must not overlap.
         670..675 => copy(file, offset / 4, file, offset / 4 + 70_000 + length, 70_000)?,
         675..680 => copy(file, offset / 2 + 70_000, file, length.min(offset / 2), 70_000)?,
-        680..685 => copy(file, offset / 4, &open(&path.with_extension("copy"))?, length / 2, offset)?,
-        685..690 => copy(&open(&path.with_extension("copy"))?, length / 2, file, offset / 2, offset)?,
+        680..685 => {
+            copy(file, offset / 4, &open(&path.with_extension("copy"))?, length / 2, offset)?
+        }
+        685..690 => {
+            copy(&open(&path.with_extension("copy"))?, length / 2, file, offset / 2, offset)?
+        }
         690..740 => read_data(file, offset, &mut buffer)?,
         _ => file.read_exact_at(&mut buffer, offset)?,
     }
@@ -119,8 +143,14 @@ pub fn compare(seed: u64, steps: u64) {
 
     for number in 1..=steps {
         let random = bytes(40, seed << 32 | number);
-        let draw = |index: usize, bound: u64| (u64::from_le_bytes(random.as_chunks().0[index]) >> 8) % bound;
-        let step = Step { kind: draw(1, 1000), offset: draw(2, 300_000), length: 1 + draw(3, 1 << draw(4, 18)) };
+        let draw = |index: usize, bound: u64| {
+            (u64::from_le_bytes(random.as_chunks().0[index]) >> 8) % bound
+        };
+        let step = Step {
+            kind: draw(1, 1000),
+            offset: draw(2, 300_000),
+            length: 1 + draw(3, 1 << draw(4, 18)),
+        };
         let context = format!("seed {seed}, step {number}: {step:?}");
 
         let actual = perform(&mounted_path, &mut mounted_file, step).expect(&context);

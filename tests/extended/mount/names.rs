@@ -42,22 +42,29 @@ fn a_path_can_have_thousands_of_bytes() {
     let open = |directory: &File, name: &str, flags| {
         File::from(openat(directory, name, flags | OFlags::CLOEXEC, Mode::RWXU).unwrap())
     };
-    let make_subdirectory =
-        |parent: File, _| mkdirat(&parent, &part, Mode::RWXU).map(|()| open(&parent, &part, OFlags::DIRECTORY));
-    let deepest_directory = (0..LEVELS).try_fold(File::open(&first.root).unwrap(), make_subdirectory).unwrap();
+    let make_subdirectory = |parent: File, _| {
+        mkdirat(&parent, &part, Mode::RWXU).map(|()| open(&parent, &part, OFlags::DIRECTORY))
+    };
+    let deepest_directory =
+        (0..LEVELS).try_fold(File::open(&first.root).unwrap(), make_subdirectory).unwrap();
 
     // Create so many files that their paths do not fit into one Raft log entry.
     for number in 0..12 {
-        let mut file = open(&deepest_directory, &number.to_string(), OFlags::CREATE | OFlags::WRONLY);
+        let mut file =
+            open(&deepest_directory, &number.to_string(), OFlags::CREATE | OFlags::WRONLY);
         write!(file, "deep {number}").unwrap();
         file.sync_all().unwrap();
     }
 
     assert_eq!(first.stored(&format!("{}7", format!("{part}/").repeat(LEVELS))), b"deep 7");
-    assert_eq!((0..9).try_fold(deepest_directory, make_subdirectory).err(), Some(Errno::NAMETOOLONG));
+    assert_eq!(
+        (0..9).try_fold(deepest_directory, make_subdirectory).err(),
+        Some(Errno::NAMETOOLONG)
+    );
 
     first.run(&format!("$DFS delete --yes -r $PREFIX/{part}/; $DFS undelete -r $PREFIX/{part}/"));
-    let deepest_directory =
-        (0..LEVELS).fold(File::open(&second.root).unwrap(), |parent, _| open(&parent, &part, OFlags::DIRECTORY));
+    let deepest_directory = (0..LEVELS).fold(File::open(&second.root).unwrap(), |parent, _| {
+        open(&parent, &part, OFlags::DIRECTORY)
+    });
     assert_eq!(read_to_string(open(&deepest_directory, "11", OFlags::RDONLY)).unwrap(), "deep 11");
 }

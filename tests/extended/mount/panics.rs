@@ -23,8 +23,15 @@ fn expect_failure(mount: &mut Mounted, task: &str) {
     wait_until("the mount exits", || mount.process.try_wait().unwrap().is_some());
 
     assert_eq!(mount.process.wait().unwrap().code(), Some(1));
-    assert!(mount.log().contains(&format!("error: the mount failed: the task {task} panicked")), "{}", mount.log());
-    assert_eq!(fs::write(mount.path("late"), "late").unwrap_err().kind(), std::io::ErrorKind::NotConnected);
+    assert!(
+        mount.log().contains(&format!("error: the mount failed: the task {task} panicked")),
+        "{}",
+        mount.log()
+    );
+    assert_eq!(
+        fs::write(mount.path("late"), "late").unwrap_err().kind(),
+        std::io::ErrorKind::NotConnected
+    );
 }
 
 #[test]

@@ -5,20 +5,26 @@ use dfs_tests::mount::{Mounted, lacks_root};
 use dfs_tests::needs;
 
 /// Defines `as_user UID COMMAND...`, which runs a command with `UID` as its user and only group.
-const AS_USER: &str = r#"chmod 755 $LOCAL; as_user() { setpriv --reuid $1 --regid $1 --clear-groups "${@:2}"; }"#;
+const AS_USER: &str =
+    r#"chmod 755 $LOCAL; as_user() { setpriv --reuid $1 --regid $1 --clear-groups "${@:2}"; }"#;
 
 #[test]
 fn a_personal_mount_shows_all_files_as_its_own_and_only_grants_decide() {
     needs!();
     let cluster = Cluster::shared();
     let client_file = add_user(&cluster, "person");
-    cluster.run(&["users", "set", "person", "--uid", "4001", "--gid", "4002", "--quota", "10MiB"]).succeeds();
+    cluster
+        .run(&["users", "set", "person", "--uid", "4001", "--gid", "4002", "--quota", "10MiB"])
+        .succeeds();
 
     let shared_mount = Mounted::start(cluster.clone(), "home/person".into(), &[]);
     shared_mount.run("echo theirs > theirs; chmod 4400 theirs; mkdir closed; chmod 0 closed");
 
-    let personal_mount =
-        Mounted::start(cluster, "home/person".into(), &["--personal", "--cluster", client_file.to_str().unwrap()]);
+    let personal_mount = Mounted::start(
+        cluster,
+        "home/person".into(),
+        &["--personal", "--cluster", client_file.to_str().unwrap()],
+    );
     personal_mount.run_with(
         &shared_mount,
         &format!(
@@ -65,7 +71,8 @@ fn a_shared_mount_enforces_homes_and_access_control_lists() {
 fn a_mount_in_a_container_fences_only_the_descriptor_of_a_lost_lock() {
     needs!("unshare", "flock");
     let can_unshare = || {
-        let status = std::process::Command::new("unshare").args(["--pid", "--fork", "true"]).status();
+        let status =
+            std::process::Command::new("unshare").args(["--pid", "--fork", "true"]).status();
         status.is_ok_and(|status| status.success())
     };
     if lacks_root() || !can_unshare() {

@@ -1,4 +1,5 @@
-//! Guarantee 106: real programs work. A second mount checks their results, so that no cache can hide an error.
+//! Guarantee 106: real programs work. A second mount checks their results, so that no cache can
+//! hide an error.
 
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
@@ -12,7 +13,9 @@ const TREE: &str = r#"(mkdir -p $LOCAL/tree/{a/b,'with space',empty}; cd $LOCAL/
 pub fn tar_extracts_an_archive() {
     needs!("tar");
     let mount = Mounted::shared();
-    mount.run(&format!("{TREE}; tar cf archive -C $LOCAL tree; tar xf archive; tar -g index -cf $LOCAL/full tree"));
+    mount.run(&format!(
+        "{TREE}; tar cf archive -C $LOCAL tree; tar xf archive; tar -g index -cf $LOCAL/full tree"
+    ));
 
     mount.again(&[]).run(
         r#"tar --compare -f archive; is 29 eval 'find tree | wc -l'; du tree
@@ -26,12 +29,17 @@ pub fn git_keeps_a_repository() {
     needs!("git");
     let mount = Mounted::shared();
     mount.run(&format!(
-        "{TREE}; git config --global user.name test; git config --global user.email test@example.org
+        "{TREE}; git config --global user.name test; git config --global user.email \
+         test@example.org
         cp -a $LOCAL/tree .; cd tree; git init -b main; git add .; git commit -m first
-        git switch -c other; git mv a moved; echo more >>nothing; git commit -am second; git switch main; git merge other; git gc"
+        git switch -c other; git mv a moved; echo more >>nothing; git commit -am second; git \
+         switch main; git merge other; git gc"
     ));
 
-    mount.again(&[]).run("cd tree; git fsck --full --strict; is '' git status --short; is 2 git rev-list --count HEAD");
+    mount.again(&[]).run(
+        "cd tree; git fsck --full --strict; is '' git status --short; is 2 git rev-list --count \
+         HEAD",
+    );
 }
 
 #[test]
@@ -40,7 +48,8 @@ pub fn a_second_rsync_transfers_nothing() {
     let mount = Mounted::shared();
     let script = format!(
         "{TREE}; ln $LOCAL/tree/a/b/{{1,hard}}
-        rsync -aH $LOCAL/tree .; is '' rsync -aHi $LOCAL/tree .; is '' rsync -aHic $LOCAL/tree $OTHER
+        rsync -aH $LOCAL/tree .; is '' rsync -aHi $LOCAL/tree .; is '' rsync -aHic $LOCAL/tree \
+         $OTHER
         rsync -aH --link-dest=$OTHER $LOCAL/tree $OTHER/next; is 4 stat -c %h next/tree/a/b/hard"
     );
     mount.run_with(&mount.again(&[]), &script);

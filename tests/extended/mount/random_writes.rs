@@ -34,7 +34,8 @@ fn an_fsync_uploads_only_what_was_written_however_large_and_old_the_file_is() {
     let file = File::create_new(mount.path("f")).unwrap();
     file.set_len(8 << 30).and_then(|()| file.sync_all()).unwrap();
 
-    // Scatter the writes over the file's 2^21 blocks. The factor is odd, so no block is written twice.
+    // Scatter the writes over the file's 2^21 blocks. The factor is odd, so no block is written
+    // twice.
     let offset = |number: usize| (number * 1_000_003 % (1 << 21) * BLOCK) as u64;
     for round in 0..ROUNDS {
         for number in round * WRITES..(round + 1) * WRITES {
@@ -45,8 +46,14 @@ fn an_fsync_uploads_only_what_was_written_however_large_and_old_the_file_is() {
 
     let written_bytes = (ROUNDS * WRITES * BLOCK) as u64;
     let blobs = blobs(&mount);
-    assert_eq!((blobs.values().sum::<u64>(), file.metadata().unwrap().blocks() * 512), (written_bytes, written_bytes));
-    assert!(blobs.len() >= ROUNDS && blobs.values().all(|size| *size <= (WRITES * BLOCK) as u64), "{blobs:?}");
+    assert_eq!(
+        (blobs.values().sum::<u64>(), file.metadata().unwrap().blocks() * 512),
+        (written_bytes, written_bytes)
+    );
+    assert!(
+        blobs.len() >= ROUNDS && blobs.values().all(|size| *size <= (WRITES * BLOCK) as u64),
+        "{blobs:?}"
+    );
 
     let other_mount = mount.again(&[]);
     let file = File::open(other_mount.path("f")).unwrap();
@@ -65,15 +72,20 @@ fn a_file_that_is_overwritten_again_and_again_keeps_about_twice_its_size_stored(
     fs::write(mount.path("f"), &content).unwrap();
     let file = File::options().write(true).open(mount.path("f")).unwrap();
 
-    // Each round overwrites all but one block of the previous round, which keeps that round's blob in use.
+    // Each round overwrites all but one block of the previous round, which keeps that round's blob
+    // in use.
     for round in 1..=20 {
         let range = round * BLOCK..round * BLOCK + MIB;
         content[range.clone()].copy_from_slice(&bytes(MIB, round as u64 + 1));
-        file.write_all_at(&content[range.clone()], range.start as u64).and_then(|()| file.sync_all()).unwrap();
+        file.write_all_at(&content[range.clone()], range.start as u64)
+            .and_then(|()| file.sync_all())
+            .unwrap();
     }
     drop(file);
 
-    wait_until("the sparse blobs are rewritten", || blobs(&mount).values().sum::<u64>() <= 5 * MIB as u64);
+    wait_until("the sparse blobs are rewritten", || {
+        blobs(&mount).values().sum::<u64>() <= 5 * MIB as u64
+    });
     assert!(mount.stored("f") == content);
 }
 

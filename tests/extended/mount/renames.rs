@@ -2,7 +2,9 @@
 
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, RenameFlags, XattrFlags, fsetxattr, getxattr, linkat, renameat_with};
+use rustix::fs::{
+    AtFlags, CWD, Mode, OFlags, RenameFlags, XattrFlags, fsetxattr, getxattr, linkat, renameat_with,
+};
 use rustix::io::Errno;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -52,7 +54,8 @@ fn only_one_of_two_mounts_makes_the_same_rename() {
         }
 
         let claim = |mount: &Mounted| {
-            fs::rename(mount.path(job), mount.path(&format!("{job}-claimed"))).map_err(|error| error.kind())
+            fs::rename(mount.path(job), mount.path(&format!("{job}-claimed")))
+                .map_err(|error| error.kind())
         };
         assert_eq!([&first, &second].map(claim), [Ok(()), Err(ErrorKind::NotFound)], "{job}");
     }
@@ -63,8 +66,12 @@ fn files_and_directories_are_exchanged() {
     needs!();
     let first = Mounted::shared();
     let second = first.again(&[]);
-    let exchange = |mount: &Mounted, a, b| renameat_with(CWD, mount.path(a), CWD, mount.path(b), RenameFlags::EXCHANGE);
-    first.run("mkdir -p a/d b; echo below >a/d/g; echo file >b/f; stat -c %i b/f a/d >$LOCAL/numbers");
+    let exchange = |mount: &Mounted, a, b| {
+        renameat_with(CWD, mount.path(a), CWD, mount.path(b), RenameFlags::EXCHANGE)
+    };
+    first.run(
+        "mkdir -p a/d b; echo below >a/d/g; echo file >b/f; stat -c %i b/f a/d >$LOCAL/numbers",
+    );
 
     assert_eq!(exchange(&first, "a/d", "b/f"), Ok(()));
     first.run_with(
@@ -75,7 +82,10 @@ fn files_and_directories_are_exchanged() {
         done"#,
     );
 
-    assert_eq!([exchange(&first, "b", "b/f/g"), exchange(&first, "a", "c")], [Err(Errno::INVAL), Err(Errno::NOENT)]);
+    assert_eq!(
+        [exchange(&first, "b", "b/f/g"), exchange(&first, "a", "c")],
+        [Err(Errno::INVAL), Err(Errno::NOENT)]
+    );
 
     let writer = first.writer("new", b"not stored yet");
     assert_eq!(exchange(&first, "new", "a/d"), Ok(()));
@@ -94,15 +104,22 @@ fn a_temporary_file_gets_its_name_whole_and_survives_a_refused_link() {
         let mut file = File::from(rustix::fs::open(first.path("d"), flags, Mode::RUSR).unwrap());
         let descriptor_path = format!("/proc/self/fd/{}", file.as_raw_fd());
         let inode_number = file.metadata().unwrap().ino();
-        let link = |name| linkat(CWD, &descriptor_path, CWD, first.path(name), AtFlags::SYMLINK_FOLLOW);
+        let link =
+            |name| linkat(CWD, &descriptor_path, CWD, first.path(name), AtFlags::SYMLINK_FOLLOW);
         file.write_all(b"content").unwrap();
         if name == "d/labelled" {
             fsetxattr(&file, "user.a", b"1", XattrFlags::empty()).unwrap();
         }
 
-        assert_eq!((file.metadata().unwrap().nlink(), link("d/taken"), link(name)), (0, Err(Errno::EXIST), Ok(())));
+        assert_eq!(
+            (file.metadata().unwrap().nlink(), link("d/taken"), link(name)),
+            (0, Err(Errno::EXIST), Ok(()))
+        );
         assert_eq!(first.stored(name), b"content");
-        assert_eq!(first.cluster.json(&["stat", "--name", &format!("{}/{name}", first.prefix)])["replication"], 2);
+        assert_eq!(
+            first.cluster.json(&["stat", "--name", &format!("{}/{name}", first.prefix)])["replication"],
+            2
+        );
 
         file.write_all(b" and more").and_then(|()| file.sync_all()).unwrap();
         first.again(&[]).run(&format!("is '{inode_number} 1 400 16' stat -c '%i %h %a %s' {name}"));

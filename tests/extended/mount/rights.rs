@@ -12,7 +12,9 @@ fn a_missing_right_fails_the_open_and_not_the_close() {
     for name in ["shown/file", "hidden/file", "inbox/file"] {
         cluster.put(&format!("mounter/{name}"), b"bytes");
     }
-    cluster.run(&["grant", "mounter/shown", "--user", "mounter", "--allow", "list,read"]).succeeds();
+    cluster
+        .run(&["grant", "mounter/shown", "--user", "mounter", "--allow", "list,read"])
+        .succeeds();
     cluster.run(&["grant", "mounter/inbox", "--user", "mounter", "--allow", "write"]).succeeds();
 
     Mounted::start(cluster, String::new(), &["--cluster", client_file.to_str().unwrap()]).run(

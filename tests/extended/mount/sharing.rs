@@ -39,7 +39,10 @@ pub fn two_mounts_that_append_lose_nothing() {
     let second = first.again(&[]);
 
     let appenders = [(&first, 0), (&second, 1), (&first, 2), (&second, 3)].map(|(mount, start)| {
-        mount.shell(&format!("for n in $(seq {start} 4 199); do printf '%0300d\\n' $n >>log; done")).spawn().unwrap()
+        mount
+            .shell(&format!("for n in $(seq {start} 4 199); do printf '%0300d\\n' $n >>log; done"))
+            .spawn()
+            .unwrap()
     });
     for appender in appenders {
         ended(appender).succeeds();
@@ -56,8 +59,11 @@ fn a_new_file_is_uploaded_while_it_is_written_and_memory_is_bounded() {
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
     let content = bytes(50 * MIB, 1);
 
-    let writers: Vec<_> = (0..7).map(|number| mount.writer(&number.to_string(), &content)).collect();
-    wait_until("chunks arrive", || mount.cluster.json(&["nodes"])["storage"][0]["chunks"].as_u64() >= Some(12));
+    let writers: Vec<_> =
+        (0..7).map(|number| mount.writer(&number.to_string(), &content)).collect();
+    wait_until("chunks arrive", || {
+        mount.cluster.json(&["nodes"])["storage"][0]["chunks"].as_u64() >= Some(12)
+    });
     for writer in writers {
         ended(writer).succeeds();
     }
@@ -78,13 +84,17 @@ fn two_mounts_can_create_the_same_file_unless_it_is_a_lock_file() {
     let first = Mounted::shared();
     let second = first.again(&[]);
 
-    let create =
-        |mount: &Mounted| File::options().write(true).create(true).truncate(false).open(mount.path("f")).unwrap();
+    let create = |mount: &Mounted| {
+        File::options().write(true).create(true).truncate(false).open(mount.path("f")).unwrap()
+    };
     for (offset, file) in (0..).zip([create(&first), create(&second)]) {
         file.write_all_at(b"x", offset).and_then(|()| file.sync_all()).unwrap();
     }
     assert_eq!(first.stored("f"), b"xx");
 
     let _lock_file = File::create_new(first.path("lock")).unwrap();
-    assert_eq!(File::create_new(second.path("lock")).unwrap_err().kind(), std::io::ErrorKind::AlreadyExists);
+    assert_eq!(
+        File::create_new(second.path("lock")).unwrap_err().kind(),
+        std::io::ErrorKind::AlreadyExists
+    );
 }

@@ -1,4 +1,5 @@
-//! Guarantees 200 to 202: taking and restoring snapshots of files that programs write through a mount.
+//! Guarantees 200 to 202: taking and restoring snapshots of files that programs write through a
+//! mount.
 
 use dfs_tests::cluster::Cluster;
 use dfs_tests::mount::{DESCRIBE, Mounted};
@@ -55,7 +56,8 @@ fn a_schedule_takes_its_first_snapshot_soon_and_a_versioned_bucket_gets_new_vers
         .send()
         .succeeds();
 
-    let response = s3.put("/kept/a").header("x-amz-meta-colour", "red").body("old").send().succeeds();
+    let response =
+        s3.put("/kept/a").header("x-amz-meta-colour", "red").body("old").send().succeeds();
     let etag = response.header("etag").map(str::to_owned);
 
     mounted.run(
@@ -66,7 +68,11 @@ fn a_schedule_takes_its_first_snapshot_soon_and_a_versioned_bucket_gets_new_vers
 
     let restored_object = s3.get("/kept/a").send();
     assert_eq!(
-        (restored_object.text().as_str(), restored_object.header("etag"), restored_object.header("x-amz-meta-colour")),
+        (
+            restored_object.text().as_str(),
+            restored_object.header("etag"),
+            restored_object.header("x-amz-meta-colour")
+        ),
         ("old", etag.as_deref(), Some("red"))
     );
     assert_eq!(s3.get("/kept?versions").send().values("Key"), ["a", "a", "a", "b", "b"]);
@@ -102,7 +108,11 @@ fn postgresql_starts_from_the_restored_snapshot_of_a_running_database() {
 #[ignore = "needs Samba and root; .ci/nightly runs it"]
 fn samba_shows_previous_versions_with_the_settings_of_the_manual() {
     let manual = include_str!("../../../docs/MOUNT.md");
-    let share = manual[manual.find("[dfs]").unwrap()..].split("```").next().unwrap().replace("/mnt/dfs", "$ROOT");
+    let share = manual[manual.find("[dfs]").unwrap()..]
+        .split("```")
+        .next()
+        .unwrap()
+        .replace("/mnt/dfs", "$ROOT");
 
     let script = r#"mkdir -p home/alice; echo old > home/alice/thesis; $DFS snapshot schedule $PREFIX/home --daily 7
         has_one() { [[ $(ls home/.snapshots) == 2* ]]; }; (soon has_one) || soon has_one; echo new > home/alice/thesis
@@ -110,14 +120,22 @@ fn samba_shows_previous_versions_with_the_settings_of_the_manual() {
         setsid smbd -F --no-process-group -s $LOCAL/smb.conf -p $PORT </dev/null >/dev/null & trap "kill -- -$!" EXIT; soon smb ls
         [[ $(smb 'allinfo home\alice\thesis') == *$token* ]]; smb "get $token\\home\\alice\\thesis $LOCAL/got"; is old cat $LOCAL/got"#;
 
-    let directories =
-        ["private dir", "lock directory", "state directory", "cache directory", "pid directory", "ncalrpc dir"];
-    let global: String = directories.iter().map(|setting| format!("{setting} = $LOCAL/samba\n")).collect();
+    let directories = [
+        "private dir",
+        "lock directory",
+        "state directory",
+        "cache directory",
+        "pid directory",
+        "ncalrpc dir",
+    ];
+    let global: String =
+        directories.iter().map(|setting| format!("{setting} = $LOCAL/samba\n")).collect();
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
 
     Mounted::new(Cluster::start(1, 1), &["--allow-other"]).run(&format!(
-        "PORT={port}; mkdir $LOCAL/samba; cat > $LOCAL/smb.conf <<END\n[global]\n{global}log file = $LOCAL/samba/log\nmap to guest = bad user\n\
-         guest account = root\ninterfaces = 127.0.0.1\nbind interfaces only = yes\n{share}guest ok = yes\nEND\n{script}"
+        "PORT={port}; mkdir $LOCAL/samba; cat > $LOCAL/smb.conf <<END\n[global]\n{global}log file \
+         = $LOCAL/samba/log\nmap to guest = bad user\nguest account = root\ninterfaces = \
+         127.0.0.1\nbind interfaces only = yes\n{share}guest ok = yes\nEND\n{script}"
     ));
 }
 

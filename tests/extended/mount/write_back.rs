@@ -23,7 +23,8 @@ fn others_can_follow_an_open_log_and_it_survives_its_mount() {
     let mut is_seen = |text: &str| {
         file.read_to_string(&mut text_read).unwrap();
         text_read == text
-            && fs::read_to_string(second.local.path().join("tailed")).is_ok_and(|tail_output| tail_output == text)
+            && fs::read_to_string(second.local.path().join("tailed"))
+                .is_ok_and(|tail_output| tail_output == text)
     };
 
     wait_until("both readers have the first line", || is_seen("1\n"));
@@ -50,15 +51,21 @@ fn a_full_cluster_is_reported_and_writes_work_again_when_there_is_space() {
         let fault = if is_full { NodeFault::FullDisk as u8 } else { 0 };
         fs::write(cluster.data("storage-1").with_file_name("fault"), [fault]).unwrap();
         kill_process(cluster.process("storage-1"), Signal::USR1).unwrap();
-        wait_until("the space has changed", || (rustix::fs::statvfs(&mount.root).unwrap().f_bavail == 0) == is_full);
+        wait_until("the space has changed", || {
+            (rustix::fs::statvfs(&mount.root).unwrap().f_bavail == 0) == is_full
+        });
     };
 
     set_full(true);
     unaware_mount.run(
-        "fails 'No space left' bash -c 'echo new >>conf'; fails 'No space left' bash -c 'echo new >late'
+        "fails 'No space left' bash -c 'echo new >>conf'; fails 'No space left' bash -c 'echo new \
+         >late'
         $DFS undelete --name $PREFIX/late --overwrite",
     );
-    mount.run("fails 'No space left' cp /dev/urandom new; : >emptied; is $'old\\nold' cat conf late emptied");
+    mount.run(
+        "fails 'No space left' cp /dev/urandom new; : >emptied; is $'old\\nold' cat conf late \
+         emptied",
+    );
 
     set_full(false);
     unaware_mount.run("echo new | dd of=conf conv=fsync; echo more >>late");
@@ -71,18 +78,24 @@ fn stalled_writes_do_not_hold_up_other_files() {
     let mount = Mounted::new(Cluster::start(1, 1), &[]);
     mount.cluster.launcher(&["kill", "storage-1"]);
 
-    // When the forked child exits, it closes the file, and the mount starts to store it. The large write then waits for that.
+    // When the forked child exits, it closes the file, and the mount starts to store it. The large
+    // write then waits for that.
     let stall = r#"perl -e 'open F, ">", $ARGV[0]; syswrite F, "a"; fork or exit; sleep 1; syswrite F, "b" x 1e6; close F or die'"#;
-    let stalled_writers = mount.shell(&format!("seq 12 | xargs -P 12 -n 1 {stall}")).spawn().unwrap();
+    let stalled_writers =
+        mount.shell(&format!("seq 12 | xargs -P 12 -n 1 {stall}")).spawn().unwrap();
 
     let descriptors = format!("/proc/{}/fd", mount.process.id());
     mount.run(&format!(
-        "is_parked() {{ [[ $(ls -l {descriptors}) == *deleted* ]]; }}; soon is_parked; mkdir d; touch d/f; is f ls d"
+        "is_parked() {{ [[ $(ls -l {descriptors}) == *deleted* ]]; }}; soon is_parked; mkdir d; \
+         touch d/f; is f ls d"
     ));
     let other_writer = mount.writer("other", b"content");
 
     mount.cluster.launcher(&["restart", "storage-1"]);
     ended(stalled_writers).succeeds();
     ended(other_writer).succeeds();
-    mount.again(&[]).run("for name in {1..12}; do cmp $name <(printf a; head -c 1000000 /dev/zero | tr '\\0' b); done");
+    mount.again(&[]).run(
+        "for name in {1..12}; do cmp $name <(printf a; head -c 1000000 /dev/zero | tr '\\0' b); \
+         done",
+    );
 }

@@ -1,13 +1,16 @@
 //! Sends every type of request as a stranger, a reader, a writer and a removed user.
 //!
-//! The request tables state the right that each request requires, which determines the answer that each user must get. Requests identify their files both by name and by id. A new request about files fails the test until [`cases`] includes it.
+//! The request tables state the right that each request requires, which determines the answer that
+//! each user must get. Requests identify their files both by name and by id. A new request about
+//! files fails the test until [`cases`] includes it.
 
 mod gateway;
 
 use crate::permissions::all_calls;
 use dfs_core::id::Revision;
 use dfs_core::id::{
-    ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, OperationId, RequestId, Role, SessionId, UploadNonce,
+    ChunkId, ChunkIndex, Epoch, GroupIndex, InodeId, OperationId, RequestId, Role, SessionId,
+    UploadNonce,
 };
 use dfs_core::limit::READ_TOKEN_MS;
 use dfs_core::name::FileName;
@@ -47,8 +50,13 @@ enum By {
 /// The reply as text, or the error.
 type Answer = Result<String, CallError>;
 /// Sends a request. With a signer, it sends the request on the signer's behalf, as a gateway does.
-type Send =
-    Box<dyn for<'a> Fn(&'a TestPeer, &'a Destination, Option<Signer>) -> Pin<Box<dyn Future<Output = Answer> + 'a>>>;
+type Send = Box<
+    dyn for<'a> Fn(
+        &'a TestPeer,
+        &'a Destination,
+        Option<Signer>,
+    ) -> Pin<Box<dyn Future<Output = Answer> + 'a>>,
+>;
 
 /// One request, ready to be sent.
 struct Case {
@@ -64,7 +72,8 @@ fn case<R: Request<Reply: Debug> + Clone>(by: By, request: R) -> Case {
         Box::pin(async move {
             let reply: R::Reply = match signer {
                 Some(signer) => {
-                    let signed_request = ServeSigned { signer, request: ForwardRequest::new(&request) };
+                    let signed_request =
+                        ServeSigned { signer, request: ForwardRequest::new(&request) };
                     peer.peers
                         .open(node, ConnectionClass::Control, &signed_request, deadline())
                         .await?
@@ -122,7 +131,13 @@ fn create_blob(nonce: UploadNonce, target: UploadTarget) -> CreateBlob {
 }
 
 fn create_bucket(name: &str) -> CreateBucket {
-    CreateBucket { name: name.parse().unwrap(), owner: None, adopts: false, has_locking: false, acl: BucketAcl::new() }
+    CreateBucket {
+        name: name.parse().unwrap(),
+        owner: None,
+        adopts: false,
+        has_locking: false,
+        acl: BucketAcl::new(),
+    }
 }
 
 impl Fixture {
@@ -130,20 +145,28 @@ impl Fixture {
         let run = |line: &str| cluster.run(&line.split(' ').collect::<Vec<_>>()).succeeds();
         cluster.put_replicated("secret/secret-file", b"bytes");
         cluster.put("secret/secret-deleted", b"bytes");
-        for (user, rights) in [("reader", "list,read"), ("writer", "list,read,write"), ("removed", "all")] {
+        for (user, rights) in
+            [("reader", "list,read"), ("writer", "list,read,write"), ("removed", "all")]
+        {
             run(&format!("grant secret --user {user} --allow {rights}"));
         }
         run("quota secret --files 1000");
 
         let metadata = destination(cluster, "metadata-1");
-        let find = async |text| admin.call(&metadata, &OpenEntry { target: name(text).into() }).await.unwrap();
-        let OpenedEntry { entry: Some(ListEntry::File(file)), locations, .. } = find("secret/secret-file").await else {
+        let find = async |text| {
+            admin.call(&metadata, &OpenEntry { target: name(text).into() }).await.unwrap()
+        };
+        let OpenedEntry { entry: Some(ListEntry::File(file)), locations, .. } =
+            find("secret/secret-file").await
+        else {
             panic!("the file exists");
         };
 
         let now = admin.call(&metadata, &ShowTime {}).await.unwrap();
-        let create_request = create_blob(NONCE, UploadTarget::Create(name("secret/secret-upload").into()));
-        let admin_request = create_blob(UploadNonce(2), UploadTarget::Create(name("secret/secret-foreign").into()));
+        let create_request =
+            create_blob(NONCE, UploadTarget::Create(name("secret/secret-upload").into()));
+        let admin_request =
+            create_blob(UploadNonce(2), UploadTarget::Create(name("secret/secret-foreign").into()));
         let mut fixture = Fixture {
             directory: find(SECRET).await.entry.unwrap().inode(),
             file,
@@ -156,18 +179,32 @@ impl Fixture {
             requests: Cell::new(0),
         };
 
-        // A read token must expire soon, so that it does not outlive a revoked grant for long. Allow a margin, because `now` can be up to five minutes behind.
-        assert!(fixture.locations.tokens[0].expires <= now.plus(Duration::from_millis(READ_TOKEN_MS * 3 / 2)));
+        // A read token must expire soon, so that it does not outlive a revoked grant for long.
+        // Allow a margin, because `now` can be up to five minutes behind.
+        assert!(
+            fixture.locations.tokens[0].expires
+                <= now.plus(Duration::from_millis(READ_TOKEN_MS * 3 / 2))
+        );
 
         let delete = DeleteFile { path: name("secret/secret-deleted").into(), expected: None };
         admin.call(&metadata, &fixture.once(delete)).await.unwrap();
 
         // Turn the directory into a bucket.
         for user in ["owner", "reader", "stranger", "writer", "root"] {
-            admin.call(&metadata, &fixture.once(AddUser { name: user.to_owned(), home: None })).await.unwrap();
-            admin.call(&metadata, &fixture.once(SetBucketLimit { user: user.to_owned(), buckets: 1 })).await.unwrap();
+            admin
+                .call(&metadata, &fixture.once(AddUser { name: user.to_owned(), home: None }))
+                .await
+                .unwrap();
+            admin
+                .call(
+                    &metadata,
+                    &fixture.once(SetBucketLimit { user: user.to_owned(), buckets: 1 }),
+                )
+                .await
+                .unwrap();
         }
-        let adopt = CreateBucket { owner: Some("owner".to_owned()), adopts: true, ..create_bucket(SECRET) };
+        let adopt =
+            CreateBucket { owner: Some("owner".to_owned()), adopts: true, ..create_bucket(SECRET) };
         admin.call(&metadata, &fixture.once(adopt)).await.unwrap();
 
         for _ in 0..2 {
@@ -185,7 +222,11 @@ impl Fixture {
     }
 
     fn create_multipart(&self) -> Once<CreateMultipart> {
-        self.once(CreateMultipart { key: self.key("joined"), properties: ObjectProperties::default(), checksum: None })
+        self.once(CreateMultipart {
+            key: self.key("joined"),
+            properties: ObjectProperties::default(),
+            checksum: None,
+        })
     }
 
     /// Returns a number that no earlier request has used.
@@ -228,14 +269,25 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
     for by in [By::Name, By::Id] {
         let path = |base| fixture.path(by, base);
         let is_by_name = by == By::Name;
-        let target: FileTarget = if is_by_name { file.name.clone().into() } else { FileTarget::Inode(file.inode) };
-        let directory: FileTarget = if is_by_name { name(SECRET).into() } else { FileTarget::Inode(fixture.directory) };
+        let target: FileTarget =
+            if is_by_name { file.name.clone().into() } else { FileTarget::Inode(file.inode) };
+        let directory: FileTarget =
+            if is_by_name { name(SECRET).into() } else { FileTarget::Inode(fixture.directory) };
         let start = if is_by_name { InodeId::ROOT } else { fixture.directory };
         let prefix = if is_by_name { name(SECRET).prefix() } else { "".into() };
-        let upload = if is_by_name { UploadTarget::Replace(path("new")) } else { UploadTarget::Inode(file.inode) };
+        let upload = if is_by_name {
+            UploadTarget::Replace(path("new"))
+        } else {
+            UploadTarget::Inode(file.inode)
+        };
 
-        let create =
-            |base| fixture.once(Commit::whole(CommitTarget::Path(path(base), attributes.into()), Expect::Any, 0));
+        let create = |base| {
+            fixture.once(Commit::whole(
+                CommitTarget::Path(path(base), attributes.into()),
+                Expect::Any,
+                0,
+            ))
+        };
         let nonce = || UploadNonce(fixture.number());
         let source_time = FileTime(1);
         let rights = Right::Read.into();
@@ -248,7 +300,11 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
             case(by, ShowGrants { target: target.clone(), skipped: 0 }),
             case(by, ShowUsage { target: directory.clone() }),
             case(by, PrepareSnapshots { directory: directory.clone() }),
-            case(by, fixture.once(CreateSnapshot { directory: directory.clone(), name: "new".to_owned() })),
+            case(
+                by,
+                fixture
+                    .once(CreateSnapshot { directory: directory.clone(), name: "new".to_owned() }),
+            ),
             case(
                 by,
                 fixture.once(ChangeSnapshot {
@@ -259,20 +315,43 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
             ),
             case(by, ShowMirror { directory: directory.clone() }),
             case(by, fixture.once(TakeMirrorSnapshot { directory: directory.clone() })),
-            case(by, fixture.once(AdvanceMirror { directory: directory.clone(), step: RoundStep::Restore })),
-            case(by, ListSnapshots { directory: directory.clone(), after: None }),
-            case(by, DiffSnapshots { directory: directory.clone(), from: "s".to_owned(), to: None, after: None }),
             case(
                 by,
-                fixture.once(SetQuota { target: FileTarget::Path(path("limited")), change: Quota::default().into() }),
+                fixture
+                    .once(AdvanceMirror { directory: directory.clone(), step: RoundStep::Restore }),
+            ),
+            case(by, ListSnapshots { directory: directory.clone(), after: None }),
+            case(
+                by,
+                DiffSnapshots {
+                    directory: directory.clone(),
+                    from: "s".to_owned(),
+                    to: None,
+                    after: None,
+                },
+            ),
+            case(
+                by,
+                fixture.once(SetQuota {
+                    target: FileTarget::Path(path("limited")),
+                    change: Quota::default().into(),
+                }),
             ),
             case(by, ListLevel { start, prefix, after: None, limit: 9 }),
             case(by, create_blob(nonce(), upload.clone())),
-            case(by, PrepareBlob { target: upload.clone(), chunk_size, replication: None, size: 1 }),
+            case(
+                by,
+                PrepareBlob { target: upload.clone(), chunk_size, replication: None, size: 1 },
+            ),
             case(
                 by,
                 PrepareBlobs {
-                    first: PrepareBlob { target: upload.clone(), chunk_size, replication: None, size: 1 },
+                    first: PrepareBlob {
+                        target: upload.clone(),
+                        chunk_size,
+                        replication: None,
+                        size: 1,
+                    },
                     more: 2,
                 },
             ),
@@ -291,12 +370,38 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
             case(by, create("a")),
             case(by, create("b")),
             case(by, fixture.once(ExchangeNames { paths: [path("a"), path("b")], expected: None })),
-            case(by, fixture.once(MoveName { from: path("a"), to: path("c"), replaces: false, expected: None })),
+            case(
+                by,
+                fixture.once(MoveName {
+                    from: path("a"),
+                    to: path("c"),
+                    replaces: false,
+                    expected: None,
+                }),
+            ),
             case(by, fixture.once(DeleteFile { path: path("b"), expected: None })),
-            case(by, fixture.once(DeleteFiles { files: vec![DeleteFile { path: path("c"), expected: None }] })),
-            case(by, fixture.once(MakeDirectory { path: path("d"), attributes, is_exclusive: true })),
-            case(by, fixture.once(RemoveDirectory { path: path("d"), when_empty: false, expected: None })),
-            case(by, fixture.once(MakeLink { inode: file.inode, path: path("link"), replaces: false })),
+            case(
+                by,
+                fixture.once(DeleteFiles {
+                    files: vec![DeleteFile { path: path("c"), expected: None }],
+                }),
+            ),
+            case(
+                by,
+                fixture.once(MakeDirectory { path: path("d"), attributes, is_exclusive: true }),
+            ),
+            case(
+                by,
+                fixture.once(RemoveDirectory {
+                    path: path("d"),
+                    when_empty: false,
+                    expected: None,
+                }),
+            ),
+            case(
+                by,
+                fixture.once(MakeLink { inode: file.inode, path: path("link"), replaces: false }),
+            ),
             case(
                 by,
                 fixture.once(SetAttributes {
@@ -341,7 +446,10 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
     cases.extend([
         case(By::Name, ListFiles { prefix: prefix.clone(), after: None, limit: 9 }),
         case(By::Name, ListUploads { prefix: prefix.clone(), after: None, limit: 9 }),
-        case(By::Name, ListDeleted { prefix: prefix.clone(), whole_name: false, after: None, limit: 9 }),
+        case(
+            By::Name,
+            ListDeleted { prefix: prefix.clone(), whole_name: false, after: None, limit: 9 },
+        ),
         case(
             By::Name,
             ListReferences {
@@ -350,11 +458,16 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
                 after: None,
             },
         ),
-        case(By::Id, ListKeptBlobs { reference: ReferenceId::Version(file.inode, file.commit), after: None }),
         case(
             By::Id,
-            fixture
-                .once(SetReferenceCopies { reference: ReferenceId::Version(file.inode, file.commit), copies: Some(1) }),
+            ListKeptBlobs { reference: ReferenceId::Version(file.inode, file.commit), after: None },
+        ),
+        case(
+            By::Id,
+            fixture.once(SetReferenceCopies {
+                reference: ReferenceId::Version(file.inode, file.commit),
+                copies: Some(1),
+            }),
         ),
         case(By::Name, fixture.once(Purge { prefix, whole_name: false })),
         case(By::Id, StatFile { target: FileTarget::Revision(file.revision()) }),
@@ -364,20 +477,43 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
         case(By::Id, ListUsage { directory: fixture.directory, after: None }),
         case(By::Id, FindUnlinked { inodes: vec![fixture.deleted] }),
         case(By::Id, FindUnchanged { revisions: vec![file.revision()] }),
-        case(By::Id, FindConflict { session: None, inode: file.inode, lock: lock.clone(), waits: false }),
+        case(
+            By::Id,
+            FindConflict { session: None, inode: file.inode, lock: lock.clone(), waits: false },
+        ),
         case(By::Id, SetClaim { session, inode: file.inode, number: 1, locks: Some(vec![lock]) }),
         case(
             By::Id,
-            fixture.once(Commit::whole(CommitTarget::Nameless(fixture.directory, attributes.into()), Expect::Any, 0)),
+            fixture.once(Commit::whole(
+                CommitTarget::Nameless(fixture.directory, attributes.into()),
+                Expect::Any,
+                0,
+            )),
         ),
-        case(By::Id, fixture.once(Commit::whole(CommitTarget::Inode(fixture.deleted), Expect::Any, 0))),
-        case(By::Upload, AllocateGroup { blob: upload, nonce: NONCE, group, epoch, excluded: vec![], reports: vec![] }),
+        case(
+            By::Id,
+            fixture.once(Commit::whole(CommitTarget::Inode(fixture.deleted), Expect::Any, 0)),
+        ),
+        case(
+            By::Upload,
+            AllocateGroup {
+                blob: upload,
+                nonce: NONCE,
+                group,
+                epoch,
+                excluded: vec![],
+                reports: vec![],
+            },
+        ),
         case(By::Upload, LocateUpload { blob: upload, nonce: NONCE, first: group, limit: 1 }),
         case(By::Upload, LocateOpenBlob { blob: upload, first: group }),
         case(By::Upload, AbortUpload { blob: upload, nonce: None }),
         // These chunk requests carry the admin's tokens, which are invalid for any other user.
         case(By::Id, HeldChunks { placement: placement.clone() }),
-        case(By::Id, WriteChunk { placement, index: ChunkIndex(0), length: 1 << 20, patience_ms: 1000 }),
+        case(
+            By::Id,
+            WriteChunk { placement, index: ChunkIndex(0), length: 1 << 20, patience_ms: 1000 },
+        ),
         case(By::Id, ReadChunk { chunk, epoch, offset: 0, length: 1, token }),
         case(By::Id, CheckCopies { blob: chunk.blob, copies: vec![], token }),
         case(By::Id, OpenInSnapshot { start: snapshot_root, name: Some(name("secret-file")) }),
@@ -385,7 +521,11 @@ fn cases(fixture: &Fixture, user: &str, session: SessionId, snapshot_root: Revis
         case(By::Id, TraceInode { revision: snapshot_root }),
         case(
             By::Id,
-            ReportMirror { root: fixture.directory, activity: Default::default(), claim: RunnerClaim::IfFree },
+            ReportMirror {
+                root: fixture.directory,
+                activity: Default::default(),
+                claim: RunnerClaim::IfFree,
+            },
         ),
         case(
             By::Id,
@@ -436,7 +576,12 @@ fn object_cases(fixture: &Fixture, user: &str) -> Vec<Case> {
     let condition = ObjectCondition::default;
     let parts = PartRange { after: 0, limit: 9 };
     let digests = Digests { etag: Etag::EMPTY, checksum: None };
-    let object = NewObject { key: key.clone(), condition: condition(), digests: None, properties: Default::default() };
+    let object = NewObject {
+        key: key.clone(),
+        condition: condition(),
+        digests: None,
+        properties: Default::default(),
+    };
     let upload = || fixture.multiparts[0].clone();
     let part = NewPart { upload: upload(), number: 1, digests: Some(digests.clone()) };
     let part_list = vec![(1, Etag::EMPTY.digest)];
@@ -444,16 +589,25 @@ fn object_cases(fixture: &Fixture, user: &str) -> Vec<Case> {
     let by = By::Bucket;
 
     vec![
-        case(By::Nothing, fixture.once(CreateAccessKey { id: id.clone(), user: None, imported: None })),
+        case(
+            By::Nothing,
+            fixture.once(CreateAccessKey { id: id.clone(), user: None, imported: None }),
+        ),
         case(By::Nothing, ListAccessKeys { user: None, after: None }),
         case(By::Nothing, fixture.once(RevokeAccessKey { id })),
         case(By::Nothing, fixture.once(create_bucket(&format!("of-{user}")))),
         case(By::Nothing, ListBuckets { after: None }),
         case(By::Name, FindBucket { name: SECRET.parse().unwrap() }),
         case(by, ShowBucket { bucket }),
-        case(by, fixture.once(ChangeBucket { bucket, change: BucketChange::Acl(BucketAcl::new()) })),
+        case(
+            by,
+            fixture.once(ChangeBucket { bucket, change: BucketChange::Acl(BucketAcl::new()) }),
+        ),
         case(by, fixture.once(RemoveBucket { bucket, keeps_files: true })),
-        case(by, OpenObject { key: fixture.key("secret-file"), version: None, parts, locates: true }),
+        case(
+            by,
+            OpenObject { key: fixture.key("secret-file"), version: None, parts, locates: true },
+        ),
         case(by, create_blob(UploadNonce(fixture.number()), UploadTarget::Replace(key.path()))),
         case(by, ListObjects { keys: keys.clone() }),
         case(by, ListVersions { keys: keys.clone(), after: None }),
@@ -466,15 +620,30 @@ fn object_cases(fixture: &Fixture, user: &str) -> Vec<Case> {
                 extended: Default::default(),
             }),
         ),
-        case(by, fixture.once(Commit::whole(CommitTarget::Object(Box::new(object)), Expect::Any, 0))),
-        case(by, fixture.once(ChangeObject { key, version: None, change: ObjectChange::Tags(Default::default()) })),
+        case(
+            by,
+            fixture.once(Commit::whole(CommitTarget::Object(Box::new(object)), Expect::Any, 0)),
+        ),
+        case(
+            by,
+            fixture.once(ChangeObject {
+                key,
+                version: None,
+                change: ObjectChange::Tags(Default::default()),
+            }),
+        ),
         case(by, fixture.once(DeleteObjects { objects, bypasses_governance: false })),
         case(by, fixture.create_multipart()),
         case(by, fixture.once(Commit::whole(CommitTarget::Part(Box::new(part)), Expect::Any, 0))),
         case(by, ListParts { upload: upload(), parts }),
         case(
             by,
-            fixture.once(CompleteMultipart { upload: upload(), parts: part_list, condition: condition(), digests }),
+            fixture.once(CompleteMultipart {
+                upload: upload(),
+                parts: part_list,
+                condition: condition(),
+                digests,
+            }),
         ),
         case(by, fixture.once(AbortMultipart { upload: fixture.multiparts[1].clone() })),
     ]
@@ -491,24 +660,34 @@ fn is_expected(user: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
     let is_denied = matches!(refusal, Some(Refusal::AccessDenied { .. })) || is_one_denied(answer);
 
     match (user, row.requirement, by) {
-        ("removed", ..) => answer.is_err() && refusal.is_none_or(|refusal| *refusal == Refusal::Revoked),
+        ("removed", ..) => {
+            answer.is_err() && refusal.is_none_or(|refusal| *refusal == Refusal::Revoked)
+        }
         _ if !row.roles.contains(&Role::Client) => refusal == Some(&Refusal::NotPermitted),
         (_, Requirement::Admin, _) => false,
         (_, Requirement::Observer, _) => matches!(refusal, Some(Refusal::NotObserver { .. })),
         // A request without a case is sent as an empty message, so it may be refused as malformed.
         (_, Requirement::Role, _) => answer.is_ok() || refusal == Some(&Refusal::Malformed),
         (_, Requirement::Token, _) => refusal == Some(&Refusal::TokenInvalid),
-        ("stranger", Requirement::User, _) => answer.as_ref().is_ok_and(|reply| !reply.contains(SECRET)),
+        ("stranger", Requirement::User, _) => {
+            answer.as_ref().is_ok_and(|reply| !reply.contains(SECRET))
+        }
         ("stranger" | "reader", _, By::Upload) => {
             refusal == Some(&Refusal::UploadGone) || user == "reader" && is_denied
         }
         ("stranger", _, By::Name) => is_denied,
         ("stranger", _, By::Bucket) => {
-            is_denied || matches!(refusal, Some(Refusal::DirectoryGone | Refusal::Bucket(BucketRefusal::NoSuchBucket)))
+            is_denied
+                || matches!(
+                    refusal,
+                    Some(Refusal::DirectoryGone | Refusal::Bucket(BucketRefusal::NoSuchBucket))
+                )
         }
         ("stranger", ..) => {
             matches!(refusal, Some(Refusal::NotFound | Refusal::DirectoryGone))
-                || answer.as_ref().is_ok_and(|reply| reply == "[]" || reply.contains("entry: None, rights: none"))
+                || answer
+                    .as_ref()
+                    .is_ok_and(|reply| reply == "[]" || reply.contains("entry: None, rights: none"))
         }
         ("reader", Requirement::Write, _) | (_, Requirement::Manage, _) => is_denied,
         // Mirror requests may be refused, because the directory is not part of a mirror.
@@ -520,8 +699,8 @@ fn is_expected(user: &str, row: &RequestRow, by: By, answer: &Answer) -> bool {
 #[tokio::test]
 async fn every_request_is_judged_by_the_rights_of_its_sender() {
     let cluster = Cluster::start(1, 2);
-    let users =
-        ["reader", "stranger", "removed", "writer"].map(|user| (user, TestPeer::new(&cluster, Role::Client, user)));
+    let users = ["reader", "stranger", "removed", "writer"]
+        .map(|user| (user, TestPeer::new(&cluster, Role::Client, user)));
     let admin = TestPeer::new(&cluster, Role::Admin, "root");
     let metadata = destination(&cluster, "metadata-1");
     let storage_nodes = ["storage-1", "storage-2"].map(|node| destination(&cluster, node));
@@ -529,18 +708,28 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
     let fixture = Fixture::new(&cluster, &admin, writer).await;
 
     cluster.run(&["snapshot", "create", SECRET, "s"]).succeeds();
-    let snapshot = admin.call(&metadata, &OpenEntry { target: name("secret/.snapshots/s").into() }).await.unwrap();
+    let snapshot = admin
+        .call(&metadata, &OpenEntry { target: name("secret/.snapshots/s").into() })
+        .await
+        .unwrap();
     let snapshot_root = snapshot.entry.unwrap().in_snapshot().unwrap();
 
     let mut wrong_answers = Vec::new();
     for (user, peer) in &users {
-        let session = peer.call(&metadata, &fixture.once(OpenSession { label: String::new() })).await.unwrap();
+        let session = peer
+            .call(&metadata, &fixture.once(OpenSession { label: String::new() }))
+            .await
+            .unwrap();
         if *user == "removed" {
-            // Remove the user while its connections are open. The leader refuses it at once, and each storage node after its next heartbeat.
+            // Remove the user while its connections are open. The leader refuses it at once, and
+            // each storage node after its next heartbeat.
             for node in &storage_nodes {
                 peer.call(node, &DescribeNode {}).await.unwrap();
             }
-            admin.call(&metadata, &fixture.once(RemoveUser { name: "removed".to_owned() })).await.unwrap();
+            admin
+                .call(&metadata, &fixture.once(RemoveUser { name: "removed".to_owned() }))
+                .await
+                .unwrap();
             assert!(peer.call(&metadata, &ShowTime {}).await.is_err());
             for node in &storage_nodes {
                 let until_refused = async {
@@ -554,7 +743,8 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
 
         let cases = cases(&fixture, user, session, snapshot_root);
         let tables = [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE];
-        let rows = || tables.iter().flat_map(|table| table.rows.iter().map(|row| (table.service, row)));
+        let rows =
+            || tables.iter().flat_map(|table| table.rows.iter().map(|row| (table.service, row)));
         let mut judge = |row: &RequestRow, by, answer: Answer| {
             if !is_expected(user, row, by, &answer) {
                 wrong_answers.push(format!("{user}, {} by {by:?}: {answer:?}", row.name));
@@ -562,7 +752,9 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
         };
 
         for case in &cases {
-            let (_, row) = rows().find(|(service, row)| *service == case.service && row.method == case.method).unwrap();
+            let (_, row) = rows()
+                .find(|(service, row)| *service == case.service && row.method == case.method)
+                .unwrap();
             let node = if case.service == Service::Chunks { &storage_nodes[0] } else { &metadata };
             let answer = (case.send)(peer, node, None).await;
             judge(row, case.by, answer);
@@ -574,8 +766,15 @@ async fn every_request_is_judged_by_the_rights_of_its_sender() {
                 continue;
             }
 
-            let needs_case = !matches!(row.requirement, Requirement::Role | Requirement::Observer | Requirement::Admin);
-            assert!(!needs_case || !row.roles.contains(&Role::Client), "add a case for {}", row.name);
+            let needs_case = !matches!(
+                row.requirement,
+                Requirement::Role | Requirement::Observer | Requirement::Admin
+            );
+            assert!(
+                !needs_case || !row.roles.contains(&Role::Client),
+                "add a case for {}",
+                row.name
+            );
             let node = if service == Service::Replicas { &storage_nodes[1] } else { &metadata };
             let error = all_calls(service)[usize::from(row.method) - 1](peer, node).await;
             judge(row, By::Nothing, error.map_or(Ok(String::new()), Err));

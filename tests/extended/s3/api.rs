@@ -1,6 +1,7 @@
 //! Tests guarantees A158 and A159 (`docs/GUARANTEES.md`).
 //!
-//! The gateway either does exactly what a request says, or refuses it. The unit tests of `gateway/src/api.rs` cover all operations.
+//! The gateway either does exactly what a request says, or refuses it. The unit tests of
+//! `gateway/src/api.rs` cover all operations.
 
 use dfs_tests::s3::S3;
 
@@ -27,7 +28,10 @@ fn an_unknown_operation_is_not_taken_for_a_put_or_a_delete() {
     ] {
         request.send().fails(501, "NotImplemented");
     }
-    for request in [s3.put(object).header("if-match", ""), s3.delete(object).header("x-amz-if-match-size", "8x")] {
+    for request in [
+        s3.put(object).header("if-match", ""),
+        s3.delete(object).header("x-amz-if-match-size", "8x"),
+    ] {
         request.send().fails(400, "InvalidArgument");
     }
 
@@ -41,12 +45,22 @@ fn what_sdks_add_to_a_request_is_accepted() {
     let s3 = S3::shared();
     let object = &format!("/{}/a", s3.bucket("sdk-additions"));
 
-    let put = s3.put(&format!("{object}?x-id=PutObject")).header("x-amz-user-agent", "aws-sdk-js/3");
-    put.header("x-amz-api-version", "2006-03-01").header("amz-sdk-request", "attempt=1").send().succeeds();
-    s3.put(&format!("{object}?Content-Type=image/png&x-amz-meta-a=b")).presigned(60).send().succeeds();
+    let put =
+        s3.put(&format!("{object}?x-id=PutObject")).header("x-amz-user-agent", "aws-sdk-js/3");
+    put.header("x-amz-api-version", "2006-03-01")
+        .header("amz-sdk-request", "attempt=1")
+        .send()
+        .succeeds();
+    s3.put(&format!("{object}?Content-Type=image/png&x-amz-meta-a=b"))
+        .presigned(60)
+        .send()
+        .succeeds();
 
     let head = s3.head(object).send().succeeds();
-    assert_eq!([head.header("content-type"), head.header("x-amz-meta-a")], [Some("image/png"), Some("b")]);
+    assert_eq!(
+        [head.header("content-type"), head.header("x-amz-meta-a")],
+        [Some("image/png"), Some("b")]
+    );
 }
 
 #[test]
@@ -55,12 +69,18 @@ fn xml_is_read_as_xml_or_refused() {
     let bucket = &format!("/{}", s3.bucket("whole-xml"));
     let lifecycle = &format!("{bucket}?lifecycle");
     let expire = |filter: &str| {
-        let rule = format!("<Rule><Status>Enabled</Status>{filter}<Expiration><Days>1</Days></Expiration></Rule>");
-        s3.put(lifecycle).body(format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>")).send()
+        let rule = format!(
+            "<Rule><Status>Enabled</Status>{filter}<Expiration><Days>1</Days></Expiration></Rule>"
+        );
+        s3.put(lifecycle)
+            .body(format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>"))
+            .send()
     };
 
     expire("<Filter><Prefix><![CDATA[tmp/]]></Prefix></Filter>").succeeds();
-    for filter in ["<Filter>logs/</Filter>", "<Filter Prefix='logs/'/>", "<Filter><![CDATA[logs/]]></Filter>"] {
+    for filter in
+        ["<Filter>logs/</Filter>", "<Filter Prefix='logs/'/>", "<Filter><![CDATA[logs/]]></Filter>"]
+    {
         expire(filter).fails(400, "MalformedXML");
     }
     assert_eq!(s3.get(lifecycle).send().succeeds().values("Prefix"), ["tmp/"]);
@@ -68,8 +88,9 @@ fn xml_is_read_as_xml_or_refused() {
     for key in ["report", "report&old"] {
         s3.put(&format!("{bucket}/{key}")).send().succeeds();
     }
-    let delete =
-        |content: &str| s3.post(&format!("{bucket}?delete")).body(format!("<Delete>{content}</Delete>")).send();
+    let delete = |content: &str| {
+        s3.post(&format!("{bucket}?delete")).body(format!("<Delete>{content}</Delete>")).send()
+    };
     delete("<DryRun>true</DryRun><Object><Key>report</Key></Object>").fails(400, "MalformedXML");
     delete("<Object><Key>report<![CDATA[&old]]></Key></Object>").succeeds();
     assert_eq!(s3.get(bucket).send().values("Key"), ["report"]);
@@ -82,7 +103,14 @@ fn versions_and_delete_markers_are_listed_in_one_order() {
     let enable = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     s3.put(&format!("{bucket}?versioning")).body(enable).send().succeeds();
 
-    let steps = [("DELETE", "b"), ("PUT", "b"), ("PUT", "a"), ("DELETE", "a"), ("PUT", "a"), ("DELETE", "a")];
+    let steps = [
+        ("DELETE", "b"),
+        ("PUT", "b"),
+        ("PUT", "a"),
+        ("DELETE", "a"),
+        ("PUT", "a"),
+        ("DELETE", "a"),
+    ];
     let version_ids = steps.map(|(method, key)| {
         let response = s3.request(method, &format!("{bucket}/{key}")).send().succeeds();
         response.header("x-amz-version-id").unwrap().to_owned()
@@ -91,9 +119,15 @@ fn versions_and_delete_markers_are_listed_in_one_order() {
 
     let listing = s3.get(&format!("{bucket}?versions")).send().succeeds();
     assert_eq!(listing.values("VersionId"), newest_first);
-    assert_eq!((listing.values("DeleteMarker").len(), listing.value("Name").as_str()), (3, "one-order"));
+    assert_eq!(
+        (listing.values("DeleteMarker").len(), listing.value("Name").as_str()),
+        (3, "one-order")
+    );
 
-    let page = s3.get(&format!("{bucket}?versions&max-keys=3&key-marker=a&version-id-marker={}", newest_first[0]));
+    let page = s3.get(&format!(
+        "{bucket}?versions&max-keys=3&key-marker=a&version-id-marker={}",
+        newest_first[0]
+    ));
     assert_eq!(page.send().succeeds().values("VersionId"), newest_first[1..4]);
 }
 

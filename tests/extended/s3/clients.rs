@@ -10,7 +10,8 @@ use std::net::TcpStream;
 use tempfile::TempDir;
 
 const MIB: usize = 1 << 20;
-/// The files in the directory `source`, with their sizes. The clients send the largest one in parts.
+/// The files in the directory `source`, with their sizes. The clients send the largest one in
+/// parts.
 const FILES: [(&str, usize); 6] = [
     ("empty", 0),
     ("one", 1),
@@ -43,16 +44,20 @@ impl User {
 
     /// Runs a script with the variables that `cluster env` prints.
     ///
-    /// The rest of the environment is cleared, so that the developer's settings and proxies have no effect.
+    /// The rest of the environment is cleared, so that the developer's settings and proxies have no
+    /// effect.
     #[track_caller]
     fn run(&self, script: &str) {
         let home = self.home.path();
         let mut shell = build("bash");
-        shell.env_clear().env("HOME", home).env("LANG", "C.UTF-8").env("DFS_CLUSTER", self.cluster.path());
+        shell
+            .env_clear()
+            .env("HOME", home)
+            .env("LANG", "C.UTF-8")
+            .env("DFS_CLUSTER", self.cluster.path());
         shell.env("PATH", format!("{}/bin:{}", home.display(), std::env::var("PATH").unwrap()));
 
-        let prelude =
-            r#"set -Eeuo pipefail; trap 'echo "failed: $BASH_COMMAND" >&2' ERR; eval "$(dfs-cli cluster env)""#;
+        let prelude = r#"set -Eeuo pipefail; trap 'echo "failed: $BASH_COMMAND" >&2' ERR; eval "$(dfs-cli cluster env)""#;
         shell.current_dir(home).args(["-c", &format!("{prelude}\n{script}")]);
         CommandResult::from(finish(shell.spawn().unwrap(), 6 * TIMEOUT)).succeeds();
     }
@@ -60,7 +65,8 @@ impl User {
     /// Runs `use_boto3.py` after `preparation`.
     #[track_caller]
     fn run_boto3(&self, preparation: &str) {
-        fs::write(self.home.path().join("use_boto3.py"), include_str!("clients/use_boto3.py")).unwrap();
+        fs::write(self.home.path().join("use_boto3.py"), include_str!("clients/use_boto3.py"))
+            .unwrap();
         self.run(&format!("{preparation}\npython3 use_boto3.py"));
         assert!(self.cluster.get("boto/large") == bytes(11 * MIB, 11 * MIB as u64));
     }
@@ -82,9 +88,11 @@ fn boto3_works_over_https() {
     }
 
     let user = User::new();
-    let mut settings = OpenOptions::new().append(true).open(user.cluster.settings_file("gateway-1")).unwrap();
+    let mut settings =
+        OpenOptions::new().append(true).open(user.cluster.settings_file("gateway-1")).unwrap();
     let home = user.home.path().display();
-    writeln!(settings, "tls_certificate = \"{home}/tls.pem\"\ntls_key = \"{home}/tls.key\"").unwrap();
+    writeln!(settings, "tls_certificate = \"{home}/tls.pem\"\ntls_key = \"{home}/tls.key\"")
+        .unwrap();
 
     user.run_boto3(
         r#"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout tls.key -out tls.pem \
@@ -126,16 +134,27 @@ fn aws_syncs_a_tree_in_both_directions() {
 fn the_connection_ends_after_an_empty_body_that_expects_a_continue() {
     let s3 = dfs_tests::s3::S3::shared();
     s3.cluster.run(&["s3", "bucket", "create", "expects-continue", "--owner", "dev"]).succeeds();
-    let url = s3.cluster.run(&["s3", "presign", "expects-continue/empty", "--put"]).succeeds().stdout;
+    let url =
+        s3.cluster.run(&["s3", "presign", "expects-continue/empty", "--put"]).succeeds().stdout;
 
     let (host, target) = url.trim().strip_prefix("http://").unwrap().split_once('/').unwrap();
     let mut stream = TcpStream::connect(host).unwrap();
-    write!(stream, "PUT /{target} HTTP/1.1\r\nhost: {host}\r\nexpect: 100-continue\r\ncontent-length: 0\r\n\r\n")
-        .unwrap();
+    write!(
+        stream,
+        "PUT /{target} HTTP/1.1\r\nhost: {host}\r\nexpect: 100-continue\r\ncontent-length: \
+         0\r\n\r\n"
+    )
+    .unwrap();
 
-    let head: Vec<String> =
-        BufReader::new(stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
-    assert!(head[0] == "HTTP/1.1 200 OK" && head.iter().any(|line| line == "connection: close"), "{head:?}");
+    let head: Vec<String> = BufReader::new(stream)
+        .lines()
+        .map(Result::unwrap)
+        .take_while(|line| !line.is_empty())
+        .collect();
+    assert!(
+        head[0] == "HTTP/1.1 200 OK" && head.iter().any(|line| line == "connection: close"),
+        "{head:?}"
+    );
 }
 
 /// rclone uses the configuration that `s3 key create` prints.

@@ -12,7 +12,9 @@ fn send(method: &str, url: &str, body: &str) -> (u16, String) {
     let (host, target) = url.trim().strip_prefix("http://").unwrap().split_once('/').unwrap();
     let mut stream = TcpStream::connect(host).unwrap();
     let headers = format!("host: {host}\r\nconnection: close\r\ncontent-length: {}", body.len());
-    stream.write_all(format!("{method} /{target} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes()).unwrap();
+    stream
+        .write_all(format!("{method} /{target} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes())
+        .unwrap();
 
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
@@ -29,7 +31,11 @@ fn run(cluster: &Cluster, line: &str) -> CommandResult {
 }
 
 fn run_with_input(cluster: &Cluster, line: &str, input: &str) -> CommandResult {
-    let mut child = cluster.command(&line.split(' ').collect::<Vec<_>>()).stdin(Stdio::piped()).spawn().unwrap();
+    let mut child = cluster
+        .command(&line.split(' ').collect::<Vec<_>>())
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     CommandResult::wait(child)
 }
@@ -58,9 +64,15 @@ fn fields(cluster: &Cluster, line: &str, field: &str) -> Vec<Value> {
 fn a_local_cluster_has_a_gateway_and_can_get_more() {
     let cluster = Cluster::empty();
     let exports = cluster.launcher(&["up", "-d", "-m", "1", "-s", "1"]).succeeds().stdout;
-    assert!(exports.starts_with(&format!("export AWS_ENDPOINT_URL=http://{}\n", cluster.address("gateway-1"))));
+    assert!(exports.starts_with(&format!(
+        "export AWS_ENDPOINT_URL=http://{}\n",
+        cluster.address("gateway-1")
+    )));
     assert_eq!(cluster.launcher(&["env"]).succeeds().stdout, exports);
-    assert_eq!(cluster.path().join("s3.toml").metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(
+        cluster.path().join("s3.toml").metadata().unwrap().permissions().mode() & 0o777,
+        0o600
+    );
 
     run(&cluster, "s3 bucket create notes --owner dev").succeeds();
     let url = cluster.run(&["s3", "presign", "notes/a b+ä", "--put"]).succeeds().stdout;
@@ -85,7 +97,8 @@ fn a_local_cluster_has_a_gateway_and_can_get_more() {
     let other_listener = TcpListener::bind(address).unwrap();
     let result = cluster.launcher(&["up", "-d"]);
     assert!(result.code == 10 && result.stderr.contains("gateway-1 did not start"), "{result:?}");
-    // With no other node to wait for, the launcher probes the port before the gateway has failed. It must not mistake the other program for the gateway.
+    // With no other node to wait for, the launcher probes the port before the gateway has failed.
+    // It must not mistake the other program for the gateway.
     cluster.launcher(&["restart", "gateway-1"]).fails(1, "gateway-1 ended while it was starting");
     drop(other_listener);
 
@@ -117,7 +130,8 @@ fn access_keys_are_created_imported_and_revoked() {
     assert_eq!(status_with(&cluster, "private/a", id, secret), 200);
     assert!(!run(&cluster, "s3 key list --json").succeeds().stdout.contains(secret));
 
-    let import = |secret: &str| run_with_input(&cluster, "s3 key import OLD-KEY --user alice", secret);
+    let import =
+        |secret: &str| run_with_input(&cluster, "s3 key import OLD-KEY --user alice", secret);
     import("short\n").fails(2, "8 to 128");
     import("an/old+secret\n").succeeds();
     import("another/secret\n").fails(4, "already exists");
@@ -156,7 +170,10 @@ fn buckets_are_created_adopted_and_removed_within_a_limit() {
     run(&cluster, "users set alice --object-lock 1d").succeeds();
     alice("s3 bucket create vault --object-lock").succeeds();
     assert_eq!(fields(&cluster, "s3 bucket list", "object_lock"), [false, false, true]);
-    assert_eq!(fields(&cluster, &format!("s3 bucket list --cluster {file}"), "name"), ["first", "vault"]);
+    assert_eq!(
+        fields(&cluster, &format!("s3 bucket list --cluster {file}"), "name"),
+        ["first", "vault"]
+    );
 
     run(&cluster, "s3 bucket remove photos").fails(6, "--keep-files");
     run(&cluster, "s3 bucket remove photos --keep-files").succeeds();
@@ -184,7 +201,9 @@ fn the_access_key_of_a_thief_ends_with_the_stolen_client_file() {
 
     let owners = fields(&cluster, "certs list", "owner");
     assert!(
-        ["admin local", "client alice", "gateway-1", "storage-1"].iter().all(|owner| owners.contains(&(*owner).into())),
+        ["admin local", "client alice", "gateway-1", "storage-1"]
+            .iter()
+            .all(|owner| owners.contains(&(*owner).into())),
         "{owners:?}"
     );
     wait_until("the key of the metadata node is listed", || {
@@ -216,14 +235,19 @@ fn access_keys_work_after_a_recovery_that_gets_the_exported_secret() {
     cluster.launcher(&["kill", "metadata-1"]).succeeds();
     std::fs::remove_dir_all(cluster.data("metadata-1")).unwrap();
     let config = cluster.settings_file("metadata-1");
-    let recovery = run(&cluster, &format!("meta recover --config {} --from {backup}", config.display())).succeeds();
+    let recovery =
+        run(&cluster, &format!("meta recover --config {} --from {backup}", config.display()))
+            .succeeds();
     assert!(recovery.stderr.contains("s3 secret import"), "{}", recovery.stderr);
     for node in ["metadata-1", "gateway-1"] {
         cluster.launcher(&["restart", node]).succeeds();
     }
-    wait_until("the gateway is served, and the key is refused", || get(&cluster, "notes/a").0 == 403);
+    wait_until("the gateway is served, and the key is refused", || {
+        get(&cluster, "notes/a").0 == 403
+    });
 
-    run_with_input(&cluster, "s3 secret import -", &"0".repeat(64)).fails(6, "not made with this secret");
+    run_with_input(&cluster, "s3 secret import -", &"0".repeat(64))
+        .fails(6, "not made with this secret");
     run(&cluster, &format!("s3 secret import {secret}")).succeeds();
     wait_until("the key works again", || get(&cluster, "notes/a") == (200, "text".to_owned()));
 }
@@ -236,8 +260,15 @@ fn the_benchmark_measures_a_gateway_and_leaves_nothing() {
     let report = cluster.json(&line.split(' ').collect::<Vec<_>>());
 
     let work = report["work"].as_array().unwrap();
-    assert!(work.len() == 7 && work.iter().all(|phase| phase["operations"].as_u64() > Some(0)), "{report}");
-    assert!(work[0]["gateway_cpu_ms"].as_u64() > Some(0) && report["gateway_memory_peak_bytes"].is_u64(), "{report}");
+    assert!(
+        work.len() == 7 && work.iter().all(|phase| phase["operations"].as_u64() > Some(0)),
+        "{report}"
+    );
+    assert!(
+        work[0]["gateway_cpu_ms"].as_u64() > Some(0)
+            && report["gateway_memory_peak_bytes"].is_u64(),
+        "{report}"
+    );
 
     assert_eq!(run(&cluster, "s3 bucket list").succeeds().stdout, "");
     assert_eq!(cluster.names(""), [""; 0]);

@@ -19,7 +19,8 @@ pub(super) fn signer(s3: &S3, offset_seconds: i64) -> Signer {
 /// Returns a request's bytes with the first `from` replaced by `to`, after it was signed.
 fn altered(request: Request, from: &str, to: &str) -> Vec<u8> {
     let bytes = request.bytes();
-    let start = bytes.windows(from.len()).position(|window| window == from.as_bytes()).expect("the text");
+    let start =
+        bytes.windows(from.len()).position(|window| window == from.as_bytes()).expect("the text");
     [&bytes[..start], to.as_bytes(), &bytes[start + from.len()..]].concat()
 }
 
@@ -31,10 +32,15 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
 
     let put = || s3.put("/unsigned/target");
     let source = "x-amz-copy-source";
-    put().presigned(60).unsigned_header(source, "unsigned/secret").send().fails(403, "AccessDenied");
+    put()
+        .presigned(60)
+        .unsigned_header(source, "unsigned/secret")
+        .send()
+        .fails(403, "AccessDenied");
     put().unsigned_header(source, "unsigned/secret").send().fails(403, "AccessDenied");
 
-    // The S3 library leaves a non-UTF-8 header out of the signature, even if the request lists it as signed.
+    // The S3 library leaves a non-UTF-8 header out of the signature, even if the request lists it
+    // as signed.
     let binary_header_request = put().unsigned_header("x-amz-meta-a", b"\xff");
     s3.connect()
         .finish(&altered(binary_header_request, ";x-amz-date,", ";x-amz-date;x-amz-meta-a,"))
@@ -43,7 +49,11 @@ fn a_header_that_is_not_signed_cannot_turn_an_upload_into_a_copy() {
     s3.connect().finish(&altered(put(), "=host;", "=")).fails(403, "AccessDenied");
 
     s3.head("/unsigned/target").send().fails(404, "");
-    put().presigned(60).unsigned_header("x-amz-content-sha256", "UNSIGNED-PAYLOAD").send().succeeds();
+    put()
+        .presigned(60)
+        .unsigned_header("x-amz-content-sha256", "UNSIGNED-PAYLOAD")
+        .send()
+        .succeeds();
 }
 
 #[test]
@@ -52,16 +62,32 @@ fn a_request_has_one_signature_that_expires() {
     let id = &s3.key.as_ref().unwrap().id;
     let anonymous = s3.anonymous();
 
-    s3.get("/").unsigned_header("authorization", "AWS4-HMAC-SHA256 x").send().fails(400, "InvalidArgument");
-    s3.get("/").presigned(60).unsigned_header("authorization", "x").send().fails(400, "InvalidArgument");
-    anonymous.get("/").unsigned_header("authorization", b"\xff").send().fails(400, "InvalidArgument");
+    s3.get("/")
+        .unsigned_header("authorization", "AWS4-HMAC-SHA256 x")
+        .send()
+        .fails(400, "InvalidArgument");
+    s3.get("/")
+        .presigned(60)
+        .unsigned_header("authorization", "x")
+        .send()
+        .fails(400, "InvalidArgument");
+    anonymous
+        .get("/")
+        .unsigned_header("authorization", b"\xff")
+        .send()
+        .fails(400, "InvalidArgument");
 
     // These requests use Signature Version 2.
     let v2_request = anonymous.get("/").header("date", "Tue, 27 Mar 2007 19:36:42 +0000");
-    v2_request.header("authorization", format!("AWS {id}:c2lnbmF0dXJl")).send().fails(400, "InvalidRequest");
+    v2_request
+        .header("authorization", format!("AWS {id}:c2lnbmF0dXJl"))
+        .send()
+        .fails(400, "InvalidRequest");
     let v2_url = format!("/?AWSAccessKeyId={id}&Expires=4000000000&Signature=c2lnbmF0dXJl");
     anonymous.get(&v2_url).send().fails(403, "AccessDenied");
-    s3.connect().finish(&altered(anonymous.get(&v2_url), "Signature", "%53ignature")).fails(403, "AccessDenied");
+    s3.connect()
+        .finish(&altered(anonymous.get(&v2_url), "Signature", "%53ignature"))
+        .fails(403, "AccessDenied");
 
     let mut sts_signer = signer(&s3, 0);
     sts_signer.service = "sts";
@@ -81,8 +107,9 @@ fn a_presigned_url_allows_one_request_for_at_most_seven_days() {
     s3.bucket("presigned");
     s3.put("/presigned/a b+c?x-amz-meta-color=red").presigned(60).body("text").send().succeeds();
 
-    let get =
-        |age: i64, seconds: i64| s3.get("/presigned/a b+c").signed_by(signer(&s3, -age)).presigned(seconds as u64);
+    let get = |age: i64, seconds: i64| {
+        s3.get("/presigned/a b+c").signed_by(signer(&s3, -age)).presigned(seconds as u64)
+    };
     let object = get(6 * DAY, 7 * DAY).send().succeeds();
     assert_eq!((object.text().as_str(), object.header("x-amz-meta-color")), ("text", Some("red")));
 
@@ -90,8 +117,13 @@ fn a_presigned_url_allows_one_request_for_at_most_seven_days() {
     get(120, 60).send().fails(403, "AccessDenied");
 
     s3.connect().finish(&altered(get(0, 60), "GET", "DELETE")).fails(403, "SignatureDoesNotMatch");
-    s3.connect().finish(&altered(get(120, 60), "Expires=60", "Expires=600")).fails(403, "SignatureDoesNotMatch");
-    s3.put("/presigned/b?x-amz-server-side-encryption=AES256").presigned(60).send().fails(501, "NotImplemented");
+    s3.connect()
+        .finish(&altered(get(120, 60), "Expires=60", "Expires=600"))
+        .fails(403, "SignatureDoesNotMatch");
+    s3.put("/presigned/b?x-amz-server-side-encryption=AES256")
+        .presigned(60)
+        .send()
+        .fails(501, "NotImplemented");
 }
 
 #[test]
@@ -103,7 +135,11 @@ fn a_bucket_must_have_the_owner_that_a_request_expects() {
     s3.put("/owned/a").header("x-amz-expected-bucket-owner", "dev").send().succeeds();
     put("x-amz-expected-bucket-owner", "eve").send().fails(403, "AccessDenied");
 
-    let copy = |owner| put("x-amz-source-expected-bucket-owner", owner).header("x-amz-copy-source", "owned/a").send();
+    let copy = |owner| {
+        put("x-amz-source-expected-bucket-owner", owner)
+            .header("x-amz-copy-source", "owned/a")
+            .send()
+    };
     copy("eve").fails(403, "AccessDenied");
     copy("dev").succeeds();
 }
@@ -116,13 +152,22 @@ fn an_xml_body_is_bounded_and_matches_its_digests() {
     let document = "<Delete><Object><Key>a</Key></Object></Delete>";
     let delete = |s3: &S3| s3.post("/documents?delete").body(document);
 
-    delete(&s3).header("content-md5", BASE64_STANDARD.encode([0; 16])).send().fails(400, "BadDigest");
+    delete(&s3)
+        .header("content-md5", BASE64_STANDARD.encode([0; 16]))
+        .send()
+        .fails(400, "BadDigest");
     delete(&s3).header("x-amz-checksum-crc32", "AAAAAA==").send().fails(400, "BadDigest");
-    delete(&s3).header("x-amz-content-sha256", "0".repeat(64)).send().fails(400, "XAmzContentSHA256Mismatch");
+    delete(&s3)
+        .header("x-amz-content-sha256", "0".repeat(64))
+        .send()
+        .fails(400, "XAmzContentSHA256Mismatch");
 
     // The body's limit is 2 MiB.
     for s3 in [&s3, &s3.anonymous()] {
-        delete(s3).header("content-length", "2097153").send().fails(400, "MaxMessageLengthExceeded");
+        delete(s3)
+            .header("content-length", "2097153")
+            .send()
+            .fails(400, "MaxMessageLengthExceeded");
     }
     s3.put("/undocumented")
         .header("x-amz-content-sha256", "0".repeat(64))
@@ -130,7 +175,10 @@ fn an_xml_body_is_bounded_and_matches_its_digests() {
         .fails(400, "XAmzContentSHA256Mismatch");
     s3.head("/documents/a").send().succeeds();
 
-    delete(&s3).body(format!("{document}{}", " ".repeat(2_097_152 - document.len()))).send().succeeds();
+    delete(&s3)
+        .body(format!("{document}{}", " ".repeat(2_097_152 - document.len())))
+        .send()
+        .succeeds();
     s3.head("/documents/a").send().fails(404, "");
 }
 
@@ -147,12 +195,17 @@ const PRIVATE_ACL: Field<'static> = Field { name: "acl", value: "private" };
 fn form(s3: &S3, bucket: &str, fields: &[(&str, &str)], file: &[u8]) -> Request {
     let fields: String = fields
         .iter()
-        .map(|(name, value)| format!("--edge\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n"))
+        .map(|(name, value)| {
+            format!("--edge\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n{value}\r\n")
+        })
         .collect();
-    let head = "--edge\r\nContent-Disposition: form-data; name=\"file\"; filename=\"cat.jpg\"\r\n\r\n";
+    let head =
+        "--edge\r\nContent-Disposition: form-data; name=\"file\"; filename=\"cat.jpg\"\r\n\r\n";
 
-    let request =
-        s3.anonymous().post(&format!("/{bucket}")).header("content-type", "multipart/form-data; boundary=edge");
+    let request = s3
+        .anonymous()
+        .post(&format!("/{bucket}"))
+        .header("content-type", "multipart/form-data; boundary=edge");
     request.body([fields.as_bytes(), head.as_bytes(), file, b"\r\n--edge--\r\n"].concat())
 }
 
@@ -164,7 +217,14 @@ fn signed_form(s3: &S3, bucket: &str, key: &str, field: Field<'_>, file: &[u8]) 
 }
 
 /// Like [`signed_form`], but the policy requires the field's value to start with `prefix`.
-fn form_with_prefix(s3: &S3, bucket: &str, key: &str, field: Field<'_>, prefix: &str, file: &[u8]) -> Request {
+fn form_with_prefix(
+    s3: &S3,
+    bucket: &str,
+    key: &str,
+    field: Field<'_>,
+    prefix: &str,
+    file: &[u8],
+) -> Request {
     let Field { name, value } = field;
     let signer = signer(s3, -3600);
     let algorithm = "AWS4-HMAC-SHA256";
@@ -197,12 +257,17 @@ fn a_form_stores_its_file_if_its_policy_allows_that() {
     signed_form(&s3, "forms", "in/${filename}", PRIVATE_ACL, &file).send().succeeds();
     assert!(s3.get("/forms/in/cat.jpg").send().succeeds().body == file);
 
-    let tags = "<Tagging><TagSet><Tag><Key>a b</Key><Value>c<![CDATA[=d]]></Value></Tag></TagSet></Tagging>";
-    signed_form(&s3, "forms", "in/tagged", Field { name: "tagging", value: tags }, b"").send().succeeds();
+    let tags = "<Tagging><TagSet><Tag><Key>a \
+                b</Key><Value>c<![CDATA[=d]]></Value></Tag></TagSet></Tagging>";
+    signed_form(&s3, "forms", "in/tagged", Field { name: "tagging", value: tags }, b"")
+        .send()
+        .succeeds();
     assert_eq!(s3.get("/forms/in/tagged?tagging").send().succeeds().value("Value"), "c=d");
 
     signed_form(&s3, "forms", "out/a", PRIVATE_ACL, b"text").send().fails(403, "AccessDenied");
-    let send_with = |name: &str, value: &str| signed_form(&s3, "forms", "in/a", Field { name, value }, b"text").send();
+    let send_with = |name: &str, value: &str| {
+        signed_form(&s3, "forms", "in/a", Field { name, value }, b"text").send()
+    };
     send_with("acl", "public-read").fails(400, "AccessControlListNotSupported");
     send_with("x-amz-checksum-crc32", "AAAAAA==").fails(400, "BadDigest");
     for name in ["x-amz-server-side-encryption", "x-amz-object-lock-event-hold"] {
@@ -211,7 +276,9 @@ fn a_form_stores_its_file_if_its_policy_allows_that() {
 
     form(&s3, "forms", &[("key", "in/a")], b"text").send().fails(403, "AccessDenied");
     let request = signed_form(&s3, "forms", "in/a", PRIVATE_ACL, b"text");
-    s3.connect().finish(&altered(request, "--edge--", "no edge!")).fails(400, "MalformedPOSTRequest");
+    s3.connect()
+        .finish(&altered(request, "--edge--", "no edge!"))
+        .fails(400, "MalformedPOSTRequest");
     assert_eq!(s3.get("/forms").send().values("Key"), ["in/cat.jpg", "in/tagged"]);
 }
 
@@ -227,13 +294,17 @@ fn a_form_cannot_hide_a_field_or_a_content_type_from_its_policy() {
     let send = |head: &str| {
         let request = signed_form(&s3, "hidden-fields", "in/a", PRIVATE_ACL, b"").bytes();
         let body = String::from_utf8(request).unwrap().split_once("\r\n\r\n").unwrap().1.to_owned();
-        form(&s3, "hidden-fields", &[], b"").body(format!("--edge\r\n{head}\r\n\r\n{tags}\r\n{body}")).send()
+        form(&s3, "hidden-fields", &[], b"")
+            .body(format!("--edge\r\n{head}\r\n\r\n{tags}\r\n{body}"))
+            .send()
     };
 
     send(tagging).fails(403, "AccessDenied");
-    for head in
-        [format!("{tagging}\r\n{ignored}"), format!("{ignored}\n\n\r\n{tagging}"), format!("{tagging}\n{ignored}")]
-    {
+    for head in [
+        format!("{tagging}\r\n{ignored}"),
+        format!("{ignored}\n\n\r\n{tagging}"),
+        format!("{tagging}\n{ignored}"),
+    ] {
         send(&head).fails(400, "MalformedPOSTRequest");
     }
 
@@ -252,14 +323,19 @@ fn a_form_cannot_hide_a_field_or_a_content_type_from_its_policy() {
 fn an_upload_of_a_range_is_not_taken_for_the_whole_object() {
     let s3 = S3::shared();
     s3.bucket("ranged-uploads");
-    s3.put("/ranged-uploads/a").header("content-range", "bytes 4-7/8").body("text").send().fails(501, "NotImplemented");
+    s3.put("/ranged-uploads/a")
+        .header("content-range", "bytes 4-7/8")
+        .body("text")
+        .send()
+        .fails(501, "NotImplemented");
 }
 
 #[test]
 fn an_upload_that_would_wait_long_for_the_trash_of_its_quota_is_told_to_slow_down() {
     let s3 = S3::shared();
     s3.cluster.run(&["quota", &s3.bucket("full-trash"), "--bytes", "1MiB"]).succeeds();
-    let mut responses = (0..20).map(|round| s3.put("/full-trash/a").body(bytes(400_000, round)).send());
+    let mut responses =
+        (0..20).map(|round| s3.put("/full-trash/a").body(bytes(400_000, round)).send());
     responses.find(|response| response.status != 200).expect("a refusal").fails(503, "SlowDown");
 }
 
@@ -277,7 +353,8 @@ fn a_form_with_signature_version_2_must_expire_within_a_week() {
     let s3 = import(&S3::shared(), "old-forms", "a-fixed-secret");
     s3.bucket("old-forms");
 
-    let policy = BASE64_STANDARD.encode(r#"{"expiration":"2200-01-01T00:00:00Z","conditions":[{"key":"a"}]}"#);
+    let policy = BASE64_STANDARD
+        .encode(r#"{"expiration":"2200-01-01T00:00:00Z","conditions":[{"key":"a"}]}"#);
     let fields = [
         ("key", "a"),
         ("AWSAccessKeyId", "old-forms"),
@@ -285,13 +362,24 @@ fn a_form_with_signature_version_2_must_expire_within_a_week() {
         // The signature is the policy's HMAC-SHA1 under the imported secret.
         ("signature", "a/idf0N5kTRtf4EDmEsJFCyjFVs="),
     ];
-    assert!(form(&s3, "old-forms", &fields, b"text").send().fails(403, "AccessDenied").text().contains("seven days"));
+    assert!(
+        form(&s3, "old-forms", &fields, b"text")
+            .send()
+            .fails(403, "AccessDenied")
+            .text()
+            .contains("seven days")
+    );
 
-    let policy_with_space =
-        BASE64_STANDARD.encode(r#"{"expiration":"2200-01-01 00:00:00+00:00","conditions":[{"key":"a"}]}"#);
-    form(&s3, "old-forms", &[fields[0], fields[1], ("policy", &policy_with_space), fields[3]], b"text")
-        .send()
-        .fails(400, "InvalidPolicyDocument");
+    let policy_with_space = BASE64_STANDARD
+        .encode(r#"{"expiration":"2200-01-01 00:00:00+00:00","conditions":[{"key":"a"}]}"#);
+    form(
+        &s3,
+        "old-forms",
+        &[fields[0], fields[1], ("policy", &policy_with_space), fields[3]],
+        b"text",
+    )
+    .send()
+    .fails(400, "InvalidPolicyDocument");
     s3.head("/old-forms/a").send().fails(404, "");
 }
 
@@ -304,16 +392,21 @@ fn forms_are_streamed_within_the_sizes_of_their_policy() {
     signed_form(s3, "large-forms", "in/a", PRIVATE_ACL, &file).send().succeeds();
     assert!(s3.get("/large-forms/in/a").send().succeeds().body == file);
 
-    let oversized_form =
-        form(s3, "large-forms", &[("key", "a")], b"").header("content-length", (6_u64 << 30).to_string());
+    let oversized_form = form(s3, "large-forms", &[("key", "a")], b"")
+        .header("content-length", (6_u64 << 30).to_string());
     oversized_form.send().fails(400, "EntityTooLarge");
     form(s3, "any", &[("key", &"k".repeat(70_000))], b"").send().fails(400, "MalformedPOSTRequest");
 
     s3.put("/large-forms?acl").header("x-amz-acl", "public-read-write").send().succeeds();
-    let policy =
-        r#"{"expiration":"2200-01-01T00:00:00Z","conditions":[{"key":"b"},["content-length-range",200000,300000]]}"#;
+    let policy = r#"{"expiration":"2200-01-01T00:00:00Z","conditions":[{"key":"b"},["content-length-range",200000,300000]]}"#;
     let send = |size: usize| {
-        form(s3, "large-forms", &[("key", "b"), ("policy", &BASE64_STANDARD.encode(policy))], &file[..size]).send()
+        form(
+            s3,
+            "large-forms",
+            &[("key", "b"), ("policy", &BASE64_STANDARD.encode(policy))],
+            &file[..size],
+        )
+        .send()
     };
 
     send(199_999).fails(400, "EntityTooSmall");
@@ -345,7 +438,10 @@ fn a_gateway_notices_at_once_that_a_key_it_remembers_was_revoked_or_replaced() {
     revoke();
     import(&s3, "replaced", "third-secret");
     second.get("/replaced-keys/a").send().fails(403, "SignatureDoesNotMatch");
-    let third = S3 { key: Some(Key { id: "replaced".to_owned(), secret: "third-secret".to_owned() }), ..s3.clone() };
+    let third = S3 {
+        key: Some(Key { id: "replaced".to_owned(), secret: "third-secret".to_owned() }),
+        ..s3.clone()
+    };
     put(&third).succeeds();
 
     revoke();
@@ -359,7 +455,8 @@ fn a_revoked_key_soon_takes_no_memory_even_if_its_requests_never_reach_the_leade
 
     s3.cluster.run(&["s3", "key", "revoke", "stolen"]).succeeds();
     wait_until("the gateway refuses the key", || {
-        let upload = s3.put("/any/a").header("content-length", "1000000").header("expect", "100-continue");
+        let upload =
+            s3.put("/any/a").header("content-length", "1000000").header("expect", "100-continue");
         upload.send_on(&mut s3.connect()).status == 403
     });
 }
@@ -377,8 +474,11 @@ fn unknown_keys_reach_the_leader_at_a_bounded_rate_and_known_ones_seldom() {
 
     // Send all requests before reading any response.
     let start = std::time::Instant::now();
-    let unknown_signer = |number| Signer::new(&Key { id: format!("unknown-{number}"), secret: String::new() }, 0);
-    let flood: Vec<_> = (0..200).map(|number| (s3.connect(), s3.get("/").signed_by(unknown_signer(number)))).collect();
+    let unknown_signer =
+        |number| Signer::new(&Key { id: format!("unknown-{number}"), secret: String::new() }, 0);
+    let flood: Vec<_> = (0..200)
+        .map(|number| (s3.connect(), s3.get("/").signed_by(unknown_signer(number))))
+        .collect();
     let mut connections = Vec::new();
     for (mut connection, request) in flood {
         connection.write(&request.bytes());

@@ -31,7 +31,9 @@ fn a_gateway_that_has_stood_still_changes_nothing_for_clients_that_have_gone() {
         slow_s3.post("/late?delete").body("<Delete><Object><Key>doc</Key></Object></Delete>"),
         slow_s3.post("/late/other?uploads"),
         slow_s3.put(&part).body("older"),
-        slow_s3.post(&upload).body(format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>")),
+        slow_s3
+            .post(&upload)
+            .body(format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>")),
         slow_s3.delete(&upload),
         slow_s3.put("/late?tagging").body(tags),
         slow_s3.put("/late?acl").header("x-amz-acl", "public-read"),
@@ -40,7 +42,8 @@ fn a_gateway_that_has_stood_still_changes_nothing_for_clients_that_have_gone() {
     ];
     let count = requests.len();
 
-    // While the gateway is paused, each client sends its request and disconnects. Only one client keeps waiting.
+    // While the gateway is paused, each client sends its request and disconnects. Only one client
+    // keeps waiting.
     gateway.pause();
     for request in requests {
         slow_s3.connect().write(&request.bytes());
@@ -51,7 +54,9 @@ fn a_gateway_that_has_stood_still_changes_nothing_for_clients_that_have_gone() {
     gateway.signal(Signal::CONT);
 
     patient_connection.response().succeeds();
-    wait_until("the gateway has refused the others", || gateway.log().matches("RequestTimeout").count() >= count);
+    wait_until("the gateway has refused the others", || {
+        gateway.log().matches("RequestTimeout").count() >= count
+    });
     assert_eq!(s3.get("/late/doc").send().text(), "new");
     assert_eq!(s3.get("/late").send().values("Key"), ["doc", "patient", "source"]);
     assert_eq!(s3.get(&upload).send().succeeds().values("ETag"), [etag]);

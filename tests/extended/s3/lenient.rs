@@ -9,15 +9,21 @@ fn odd_headers_pass_and_still_need_a_right_signature() {
     s3.bucket("odd-headers");
     let disposition = "attachment; filename=\"ü.txt\"";
     let put = |s3: &S3| {
-        let put = s3.put("/odd-headers/a").header("content-disposition", disposition).header("expires", "0");
+        let put = s3
+            .put("/odd-headers/a")
+            .header("content-disposition", disposition)
+            .header("expires", "0");
         put.header("x-amz-storage-class", "REDUCED_REDUNDANCY").body("0123456789")
     };
 
     put(&s3.anonymous()).send().fails(403, "AccessDenied");
     let mut forger = s3.clone();
     forger.key.as_mut().unwrap().secret.push('x');
-    assert!(put(&forger).send().fails(403, "SignatureDoesNotMatch").value("Message").contains("secret"));
-    let altered_request = String::from_utf8(put(&s3).bytes()).unwrap().replace("0123456789", "9876543210");
+    assert!(
+        put(&forger).send().fails(403, "SignatureDoesNotMatch").value("Message").contains("secret")
+    );
+    let altered_request =
+        String::from_utf8(put(&s3).bytes()).unwrap().replace("0123456789", "9876543210");
     s3.connect().finish(altered_request.as_bytes()).fails(400, "XAmzContentSHA256Mismatch");
     put(&s3).send().succeeds();
 
@@ -33,15 +39,18 @@ fn odd_headers_pass_and_still_need_a_right_signature() {
         );
     }
 
-    let get_with_filename =
-        |s3: &S3| s3.get("/odd-headers/a").query("response-content-disposition", "attachment; filename=ö");
+    let get_with_filename = |s3: &S3| {
+        s3.get("/odd-headers/a").query("response-content-disposition", "attachment; filename=ö")
+    };
     assert_eq!(
         get_with_filename(&s3).presigned(60).send().succeeds().header("content-disposition"),
         Some("attachment; filename=ö")
     );
     get_with_filename(&s3.anonymous()).send().fails(400, "InvalidRequest");
 
-    for date in ["Tuesday, 01-Jan-19 00:00:00 GMT", "Tue Jan  1 00:00:00 2019", "2019-01-01T00:00:00Z"] {
+    for date in
+        ["Tuesday, 01-Jan-19 00:00:00 GMT", "Tue Jan  1 00:00:00 2019", "2019-01-01T00:00:00Z"]
+    {
         let refusal = get("if-unmodified-since", date).send().fails(412, "PreconditionFailed");
         assert_eq!(refusal.value("Condition"), "If-Unmodified-Since");
     }
@@ -58,7 +67,8 @@ fn the_region_of_s3cmd_passes_and_still_needs_a_right_signature_and_body() {
     };
 
     put("x").send().fails(403, "SignatureDoesNotMatch");
-    let altered_request = String::from_utf8(put("").bytes()).unwrap().replace("signed-bytes", "forged-bytes");
+    let altered_request =
+        String::from_utf8(put("").bytes()).unwrap().replace("signed-bytes", "forged-bytes");
     s3.connect().finish(altered_request.as_bytes()).fails(400, "XAmzContentSHA256Mismatch");
 
     put("").send().succeeds();
@@ -76,7 +86,9 @@ fn a_prefix_is_public_as_mc_writes_it() {
         {"Effect":"Allow","Principal":{"AWS":["*"]},"Action":["s3:GetObject"],"Resource":["arn:aws:s3:::public-prefix/pub*"]}]}"#;
     s3.put("/public-prefix?policy").body(policy).send().succeeds();
 
-    let put = |key: &str, acl| s3.put(&format!("/public-prefix/{key}")).header("x-amz-acl", acl).body("text").send();
+    let put = |key: &str, acl| {
+        s3.put(&format!("/public-prefix/{key}")).header("x-amz-acl", acl).body("text").send()
+    };
     put("pub/new/a", "public-read").succeeds();
     put("secret", "private").succeeds();
     put("pub/b", "private").fails(400, "AccessControlListNotSupported");
@@ -84,7 +96,10 @@ fn a_prefix_is_public_as_mc_writes_it() {
 
     let anonymous = s3.anonymous();
     anonymous.get("/public-prefix/pub/new/a").send().succeeds();
-    assert_eq!(anonymous.get("/public-prefix").query("prefix", "pub/").send().values("Key"), ["pub/", "pub/new/a"]);
+    assert_eq!(
+        anonymous.get("/public-prefix").query("prefix", "pub/").send().values("Key"),
+        ["pub/", "pub/new/a"]
+    );
     anonymous.get("/public-prefix/secret").send().fails(403, "AccessDenied");
     anonymous.get("/public-prefix").send().fails(403, "AccessDenied");
 }

@@ -7,12 +7,16 @@ use serde_json::Value;
 
 /// Creates a bucket with object lock.
 fn vault(s3: &S3, name: &str) {
-    s3.put(&format!("/{name}")).header("x-amz-bucket-object-lock-enabled", "true").send().succeeds();
+    s3.put(&format!("/{name}"))
+        .header("x-amz-bucket-object-lock-enabled", "true")
+        .send()
+        .succeeds();
 }
 
 /// Stores a version, with a legal hold if `is_locked`, and returns its id.
 fn put(s3: &S3, object: &str, content: &[u8], is_locked: bool) -> String {
-    let put = s3.put(object).header("x-amz-object-lock-legal-hold", if is_locked { "ON" } else { "OFF" });
+    let put =
+        s3.put(object).header("x-amz-object-lock-legal-hold", if is_locked { "ON" } else { "OFF" });
     put.body(content).send().succeeds().header("x-amz-version-id").expect("a version id").to_owned()
 }
 
@@ -26,7 +30,8 @@ fn put_part(s3: &S3, object: &str, content: &[u8]) -> String {
 /// Runs a command with `--json`, and parses its output even if the command fails.
 fn json(s3: &S3, arguments: &[&str]) -> Value {
     let result = s3.cluster.run(&[arguments, &["--json"]].concat());
-    serde_json::from_str(&result.stdout).unwrap_or_else(|error| panic!("{error}: {}", result.stderr))
+    serde_json::from_str(&result.stdout)
+        .unwrap_or_else(|error| panic!("{error}: {}", result.stderr))
 }
 
 /// Tests guarantees A87 and A171 (`docs/GUARANTEES.md`).
@@ -43,17 +48,24 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
     run("delete deleted").succeeds();
 
     let verification = run("verify --all").succeeds().stdout;
-    assert!(verification.contains("in 1 file, 1 older version, 1 part, 1 file in the trash"), "{verification}");
+    assert!(
+        verification.contains("in 1 file, 1 older version, 1 part, 1 file in the trash"),
+        "{verification}"
+    );
     run("give-up vault --yes").fails(3, "nothing to give up");
 
     let usage = run("du vault --keepers --json").succeeds().stdout;
-    assert!(usage.contains(r#""keeper":"older_version","count":1,"stored_bytes":50000,"quota":"used""#), "{usage}");
+    assert!(
+        usage.contains(r#""keeper":"older_version","count":1,"stored_bytes":50000,"quota":"used""#),
+        "{usage}"
+    );
     assert_eq!(json(&s3, &["du", "vault"])["kept_bytes"], 100_000);
     assert_eq!(json(&s3, &["df", "--keepers"])["keepers"][4]["stored_bytes"], 50_000);
 
     // Damage both replicas of the older version, the part and the deleted file.
     for content in &contents {
-        let flip_counts = ["storage-1", "storage-2"].map(|node| flip_bits(&s3.cluster, node, &content[1000..1032]));
+        let flip_counts = ["storage-1", "storage-2"]
+            .map(|node| flip_bits(&s3.cluster, node, &content[1000..1032]));
         assert_eq!(flip_counts, [1, 1]);
     }
 
@@ -79,7 +91,8 @@ fn lost_versions_parts_and_trash_are_named_and_can_be_given_up() {
     assert!(has_all(&run("give-up --all --dry-run").succeeds().stdout));
     run("fsck").fails(7, "2 chunks have no live copy");
 
-    let give_up_output = run(&format!("give-up vault/db --version-id {version} --yes")).succeeds().stdout;
+    let give_up_output =
+        run(&format!("give-up vault/db --version-id {version} --yes")).succeeds().stdout;
     assert!(give_up_output.contains("it is locked, so it stays"), "{give_up_output}");
     run("give-up --all --yes").succeeds();
 
@@ -99,7 +112,9 @@ fn older_versions_and_parts_follow_replication() {
     let run = |line: &str| s3.cluster.run(&line.split(' ').collect::<Vec<_>>());
     let has_copies = |chunks: u64, copies: u64| {
         let report = json(&s3, &["fsck"]);
-        report["chunks"] == chunks && report["copies"] == copies && report["under_replicated_chunks"] == 0
+        report["chunks"] == chunks
+            && report["copies"] == copies
+            && report["under_replicated_chunks"] == 0
     };
 
     vault(&s3, "vault");
@@ -115,20 +130,29 @@ fn older_versions_and_parts_follow_replication() {
     assert!(raise_output.contains("applied to 1 file, 2 older versions, 1 part"), "{raise_output}");
     wait_until("each chunk has four copies", || has_copies(4, 16));
 
-    // The locked version keeps its four replicas, which blocks a drain until the legal hold is released.
+    // The locked version keeps its four replicas, which blocks a drain until the legal hold is
+    // released.
     run("replication vault/gone --copies 3").succeeds();
     let lower_result = run("replication vault --copies 3");
-    let is_named = lower_result.stderr.contains("not applied to 1 older version: a locked version never gets fewer");
+    let is_named = lower_result
+        .stderr
+        .contains("not applied to 1 older version: a locked version never gets fewer");
     assert!(lower_result.code == 6 && is_named, "{}", lower_result.stderr);
 
     let drain = run("drain storage-4");
     let refusal = drain.stderr;
     assert!(drain.code == 6 && refusal.contains("cannot end"), "{refusal}");
-    assert!(refusal.contains(&format!("vault/locked (version {locked_version}) needs 4 copies")), "{refusal}");
+    assert!(
+        refusal.contains(&format!("vault/locked (version {locked_version}) needs 4 copies")),
+        "{refusal}"
+    );
     assert_eq!(refusal.matches(" needs ").count(), 1, "{refusal}");
 
     let release = "<LegalHold><Status>OFF</Status></LegalHold>";
-    s3.put(&format!("/vault/locked?legal-hold&versionId={locked_version}")).body(release).send().succeeds();
+    s3.put(&format!("/vault/locked?legal-hold&versionId={locked_version}"))
+        .body(release)
+        .send()
+        .succeeds();
     run("replication vault --copies 3").succeeds();
     run("drain storage-4").succeeds();
 }

@@ -1,4 +1,5 @@
-//! Tests the gateway as a server: HTTPS, host names, limits, slow clients, health, logging and shutdown.
+//! Tests the gateway as a server: HTTPS, host names, limits, slow clients, health, logging and
+//! shutdown.
 
 use dfs_core::id::Role;
 use dfs_tests::cluster::{CommandResult, build, bytes, executable, wait_until};
@@ -10,7 +11,9 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme, StreamOwned};
+use rustls::{
+    ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme, StreamOwned,
+};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,7 +64,11 @@ impl ServerCertVerifier for AcceptAny {
     }
 }
 
-#[allow(deprecated, reason = "ring has no post-quantum key exchange, but it is the only TLS library of this project")]
+#[allow(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but it is the only TLS library of this \
+              project"
+)]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
@@ -69,10 +76,14 @@ fn provider() -> Arc<CryptoProvider> {
 /// Opens an HTTPS connection, and returns it with the server's certificate.
 fn connect_securely(s3: &S3) -> (Connection, CertificateDer<'static>) {
     let verifier = AcceptAny(provider().signature_verification_algorithms);
-    let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let config =
+        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.unwrap().dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-    let mut session =
-        ClientConnection::new(Arc::new(config.with_no_client_auth()), "localhost".try_into().unwrap()).unwrap();
+    let mut session = ClientConnection::new(
+        Arc::new(config.with_no_client_auth()),
+        "localhost".try_into().unwrap(),
+    )
+    .unwrap();
 
     let mut certificate = None;
     let connection = Connection::wrapped(&s3.address, |mut socket| {
@@ -90,15 +101,25 @@ async fn https_uses_a_new_certificate_without_a_restart() {
     let world = World::production("test");
     let authority = Authority::create(&world).unwrap();
     let scratch = s3.cluster.scratch();
-    let issue = |name| authority.issue(Role::Storage, name, Duration::from_secs(3600), world.wall_clock.now()).unwrap();
+    let issue = |name| {
+        authority
+            .issue(Role::Storage, name, Duration::from_secs(3600), world.wall_clock.now())
+            .unwrap()
+    };
     let old = issue("1");
     let new = issue("2");
 
-    let [certificate, key] = ["tls.pem", "tls.key"].map(|name| scratch.path().join(name).display().to_string());
-    std::fs::write(&certificate, &old.certificate_pem).and(std::fs::write(&key, &old.key_pem)).unwrap();
-    let gateway = GatewayProcess::start(&s3, &["--tls-certificate", &certificate, "--tls-key", &key]);
+    let [certificate, key] =
+        ["tls.pem", "tls.key"].map(|name| scratch.path().join(name).display().to_string());
+    std::fs::write(&certificate, &old.certificate_pem)
+        .and(std::fs::write(&key, &old.key_pem))
+        .unwrap();
+    let gateway =
+        GatewayProcess::start(&s3, &["--tls-certificate", &certificate, "--tls-key", &key]);
     let s3 = &gateway.s3;
-    let presents = |pem: &str| connect_securely(s3).1 == CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+    let presents = |pem: &str| {
+        connect_securely(s3).1 == CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()
+    };
 
     let mut connection = connect_securely(s3).0;
     let content = bytes(1_500_000, 1);
@@ -107,7 +128,9 @@ async fn https_uses_a_new_certificate_without_a_restart() {
 
     // The new certificate does not match the old key, so the gateway keeps the old pair.
     std::fs::write(&certificate, &new.certificate_pem).unwrap();
-    wait_until("the gateway notices the wrong key", || gateway.log().contains("keeping the old TLS certificate"));
+    wait_until("the gateway notices the wrong key", || {
+        gateway.log().contains("keeping the old TLS certificate")
+    });
     assert!(presents(&old.certificate_pem));
 
     std::fs::write(&key, &new.key_pem).unwrap();
@@ -125,7 +148,9 @@ fn a_gateway_does_not_start_on_a_used_address_or_with_http_for_other_machines() 
     let s3 = S3::shared();
     let start = |address: &str| {
         let mut command = executable();
-        command.args(["node", "gateway", "--listen", address, "--config"]).arg(s3.cluster.settings_file("gateway-1"));
+        command
+            .args(["node", "gateway", "--listen", address, "--config"])
+            .arg(s3.cluster.settings_file("gateway-1"));
         CommandResult::run(command)
     };
 
@@ -139,14 +164,18 @@ fn a_host_below_a_domain_names_the_bucket() {
     let s3 = &gateway.s3;
     s3.put("/").header("host", "hosted.s3.example.com:9000").send().succeeds();
     s3.put("/_health").header("host", "hosted.s3.example.com").body("an object").send().succeeds();
-    assert_eq!(s3.get("/_health").header("host", "hosted.s3.example.com").send().text(), "an object");
+    assert_eq!(
+        s3.get("/_health").header("host", "hosted.s3.example.com").send().text(),
+        "an object"
+    );
 
     for host in ["s3.example.com", "[::1]:9000", &s3.address] {
         assert_eq!(s3.get("/hosted/_health").header("host", host).send().text(), "an object");
     }
 
     for host in ["gateway.elsewhere.org:9000", "other.s3.example.org"] {
-        let response = s3.delete("/hosted/_health").header("host", host).send().fails(400, "InvalidRequest");
+        let response =
+            s3.delete("/hosted/_health").header("host", host).send().fails(400, "InvalidRequest");
         assert!(response.text().contains("`domains`"));
         s3.anonymous().get("/_health/live").header("host", host).send().succeeds();
     }
@@ -166,7 +195,11 @@ fn a_bucket_in_front_of_an_unknown_domain_does_not_lead_to_the_bucket_that_the_k
     for bucket in ["in-front", "with.dots"] {
         let host = format!("{}.S3.example.test:9000", s3.bucket(bucket));
         assert!(put(&host).fails(400, "InvalidRequest").text().contains("`domains`"));
-        s3.delete("/misled/dump").header("host", &host).presigned(60).send().fails(400, "InvalidRequest");
+        s3.delete("/misled/dump")
+            .header("host", &host)
+            .presigned(60)
+            .send()
+            .fails(400, "InvalidRequest");
         s3.get("/misled/dump").header("host", &host).send().fails(400, "InvalidRequest");
     }
 
@@ -181,21 +214,36 @@ fn a_gateway_with_domains_also_serves_the_names_in_its_certificate() {
 
     let s3 = S3::shared();
     let scratch = s3.cluster.scratch();
-    let [certificate, key] = ["tls.pem", "tls.key"].map(|name| scratch.path().join(name).display().to_string());
+    let [certificate, key] =
+        ["tls.pem", "tls.key"].map(|name| scratch.path().join(name).display().to_string());
 
     let mut openssl = build("openssl");
-    openssl.args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=gateway".split(' '));
+    openssl.args(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=gateway".split(' '),
+    );
     openssl.args(["-addext", "subjectAltName=DNS:named.example.org,DNS:*.wild.example.org"]);
     openssl.args(["-keyout", &key, "-out", &certificate]);
     CommandResult::run(openssl).succeeds();
 
     s3.bucket("named");
-    let options = ["--domains", "s3.example.com", "--tls-certificate", &certificate, "--tls-key", &key];
+    let options =
+        ["--domains", "s3.example.com", "--tls-certificate", &certificate, "--tls-key", &key];
     let gateway = GatewayProcess::start(&s3, &options);
 
-    let status =
-        |host| gateway.s3.get("/named").header("host", host).send_on(&mut connect_securely(&gateway.s3).0).status;
-    let hosts = ["named.example.org", "any.wild.example.org", "named.wild.example.org", "other.example.org"];
+    let status = |host| {
+        gateway
+            .s3
+            .get("/named")
+            .header("host", host)
+            .send_on(&mut connect_securely(&gateway.s3).0)
+            .status
+    };
+    let hosts = [
+        "named.example.org",
+        "any.wild.example.org",
+        "named.wild.example.org",
+        "other.example.org",
+    ];
     assert_eq!(hosts.map(status), [200, 200, 400, 400]);
 }
 
@@ -205,15 +253,24 @@ fn each_request_is_logged_with_its_id_and_without_its_signature() {
     let s3 = &gateway.s3;
 
     let head = s3.get("/logged/a").presigned(60).open_head();
-    let response = s3.connect().finish(&[&head.bytes[..], b"\r\n"].concat()).fails(404, "NoSuchBucket");
+    let response =
+        s3.connect().finish(&[&head.bytes[..], b"\r\n"].concat()).fails(404, "NoSuchBucket");
     let id = response.header("x-amz-request-id").unwrap();
     assert_eq!(response.value("RequestId"), id);
 
     wait_until("the request is logged", || gateway.log().contains(id));
     let log = gateway.log();
     let line = log.lines().find(|line| line.contains(id)).unwrap();
-    assert!(["dev", "/logged/a", "GetObject", "404", "NoSuchBucket"].iter().all(|fact| line.contains(fact)), "{line}");
-    assert!(!log.contains(&head.signature) && !log.contains(&s3.key.as_ref().unwrap().secret), "{log}");
+    assert!(
+        ["dev", "/logged/a", "GetObject", "404", "NoSuchBucket"]
+            .iter()
+            .all(|fact| line.contains(fact)),
+        "{line}"
+    );
+    assert!(
+        !log.contains(&head.signature) && !log.contains(&s3.key.as_ref().unwrap().secret),
+        "{log}"
+    );
     assert_eq!(gateway.metric(r#"requests_total{operation="GetObject",status="404"}"#), 1.0);
 }
 
@@ -228,7 +285,10 @@ fn a_read_that_fails_halfway_breaks_the_connection_and_health_follows_the_cluste
 
     let mut download = s3.connect();
     download.write(&s3.get("/broken/a").bytes());
-    assert_eq!(download.response_head().succeeds().header("content-length"), Some(LARGE.to_string().as_str()));
+    assert_eq!(
+        download.response_head().succeeds().header("content-length"),
+        Some(LARGE.to_string().as_str())
+    );
     s3.cluster.launcher(&["kill", "storage-1"]).succeeds();
     let body = download.rest();
     assert!(body.len() < LARGE && content.starts_with(&body));
@@ -243,9 +303,13 @@ fn a_read_that_fails_halfway_breaks_the_connection_and_health_follows_the_cluste
 
 /// Begins an upload, and waits until the gateway asks for the body.
 fn begin_upload(s3: &S3, target: &str, size: usize) -> Connection {
-    let request = s3.put(target).header("content-length", size.to_string()).header("expect", "100-continue");
+    let request =
+        s3.put(target).header("content-length", size.to_string()).header("expect", "100-continue");
     let mut connection = s3.connect();
-    assert_eq!(request.header("x-amz-content-sha256", "UNSIGNED-PAYLOAD").send_on(&mut connection).status, 100);
+    assert_eq!(
+        request.header("x-amz-content-sha256", "UNSIGNED-PAYLOAD").send_on(&mut connection).status,
+        100
+    );
     connection
 }
 
@@ -302,7 +366,8 @@ fn neither_idle_connections_nor_one_user_keep_others_out() {
     other.get("/").send().succeeds();
     assert!(gateway.metric("connections") <= 6.0);
 
-    // The uploads would have timed out by now if the gateway had waited for the idle connections to expire.
+    // The uploads would have timed out by now if the gateway had waited for the idle connections to
+    // expire.
     for upload in uploads {
         upload.complete(b"text").succeeds();
     }
@@ -323,7 +388,8 @@ fn neither_busy_connections_nor_slow_forms_without_a_key_keep_others_out() {
 
     // Fill the gateway with forms whose bodies never arrive.
     let forms = [(); 4].map(|()| {
-        let form = anonymous.post("/any").header("content-type", "multipart/form-data; boundary=edge");
+        let form =
+            anonymous.post("/any").header("content-type", "multipart/form-data; boundary=edge");
         let mut connection = s3.connect();
         let form = form.header("content-length", "1000").header("expect", "100-continue");
         assert_eq!(form.send_on(&mut connection).status, 100);
@@ -376,7 +442,8 @@ fn a_signed_request_overtakes_a_flood_of_requests_without_a_key() {
     }
     wait_until("each connection has had a turn", || refusals() > FLOODERS);
 
-    // Measure the delay in refused requests, not seconds. Without fair scheduling, each request to the leader would wait behind one anonymous request per connection.
+    // Measure the delay in refused requests, not seconds. Without fair scheduling, each request to
+    // the leader would wait behind one anonymous request per connection.
     let refusals_before = refusals();
     let mut connection = s3.connect();
     for _ in 0..10 {

@@ -1,4 +1,5 @@
-//! Tests guarantee A152: a body that is truncated, or that does not match its digests, stores nothing.
+//! Tests guarantee A152: a body that is truncated, or that does not match its digests, stores
+//! nothing.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use dfs_tests::cluster::{TIMEOUT, bytes, wait_within};
@@ -7,7 +8,8 @@ use dfs_tests::s3::signature::{Signer, sha256};
 use dfs_tests::s3::{Response, S3};
 use sha2::{Digest, Sha256};
 
-/// One size for each code path of the gateway: empty, hashed inline, buffered, and streamed in two chunks.
+/// One size for each code path of the gateway: empty, hashed inline, buffered, and streamed in two
+/// chunks.
 const SIZES: [usize; 4] = [0, 100, 200_000, 5_000_000];
 const CHECKSUM: &str = "x-amz-checksum-sha256";
 
@@ -22,7 +24,8 @@ fn assert_empty(s3: &S3, bucket: &str) {
 
     // Poll, because the gateway responds without waiting for a slow abort.
     wait_within(TIMEOUT, "no upload is open", || {
-        s3.cluster.json(&["list", "--all", "--prefix", &format!("{bucket}/")])["open_uploads"] == serde_json::json!([])
+        s3.cluster.json(&["list", "--all", "--prefix", &format!("{bucket}/")])["open_uploads"]
+            == serde_json::json!([])
     });
 }
 
@@ -32,18 +35,24 @@ fn a_body_with_a_wrong_digest_stores_nothing() {
     s3.put("/digests").header("x-amz-acl", "public-read-write").send().succeeds();
 
     for content in SIZES.map(|size| bytes(size, 1)) {
-        let put = |s3: &S3, name: &str, value: &str| s3.put("/digests/a").header(name, value).body(&content).send();
+        let put = |s3: &S3, name: &str, value: &str| {
+            s3.put("/digests/a").header(name, value).body(&content).send()
+        };
         put(&s3, "content-md5", &BASE64_STANDARD.encode([1; 16])).fails(400, "BadDigest");
         put(&s3, CHECKSUM, &checksum(b"other")).fails(400, "BadDigest");
         for s3 in [&s3, &s3.anonymous()] {
-            put(s3, "x-amz-content-sha256", &sha256("other")).fails(400, "XAmzContentSHA256Mismatch");
+            put(s3, "x-amz-content-sha256", &sha256("other"))
+                .fails(400, "XAmzContentSHA256Mismatch");
         }
     }
 
     let put = |name: &str, value: &str| s3.put("/digests/a").header(name, value).body("123456789");
     put("content-md5", "short").send().fails(400, "InvalidDigest");
     put("x-amz-checksum-sha512", "AAAA").send().fails(501, "NotImplemented");
-    put("x-amz-checksum-crc32", "y/Q5Jg==").header(CHECKSUM, "AAAA").send().fails(400, "InvalidRequest");
+    put("x-amz-checksum-crc32", "y/Q5Jg==")
+        .header(CHECKSUM, "AAAA")
+        .send()
+        .fails(400, "InvalidRequest");
     assert_empty(&s3, "digests");
 
     for (name, digest) in [
@@ -67,9 +76,13 @@ fn a_body_that_is_cut_off_stores_nothing() {
 
     for size in &SIZES[1..] {
         let put = || s3.put("/cut-off/a").body(bytes(*size, 2));
-        for request in [put(), put().header("x-amz-content-sha256", "UNSIGNED-PAYLOAD"), put().presigned(60)] {
+        for request in
+            [put(), put().header("x-amz-content-sha256", "UNSIGNED-PAYLOAD"), put().presigned(60)]
+        {
             let whole_request = request.bytes();
-            s3.connect().finish(&whole_request[..whole_request.len() - 1]).fails(400, "IncompleteBody");
+            s3.connect()
+                .finish(&whole_request[..whole_request.len() - 1])
+                .fails(400, "IncompleteBody");
         }
     }
 
@@ -109,7 +122,9 @@ impl<'a> ChunkedUpload<'a> {
         let head = request.open_head();
 
         let chain = match signer {
-            Some(signer) if is_signed => Some(SignatureChain { signer, last_signature: head.signature }),
+            Some(signer) if is_signed => {
+                Some(SignatureChain { signer, last_signature: head.signature })
+            }
             _ => None,
         };
         ChunkedUpload { s3, head: head.bytes, chain, body: Vec::new() }
@@ -117,7 +132,9 @@ impl<'a> ChunkedUpload<'a> {
 
     /// Returns `label` followed by the next signature, or nothing if the chunks are not signed.
     fn sign(&mut self, kind: &str, label: &str, digests: &str) -> String {
-        let Some(SignatureChain { signer, last_signature }) = &mut self.chain else { return String::new() };
+        let Some(SignatureChain { signer, last_signature }) = &mut self.chain else {
+            return String::new();
+        };
 
         *last_signature = signer.sign(kind, &format!("{last_signature}\n{digests}"));
         format!("{label}{last_signature}")
@@ -125,7 +142,11 @@ impl<'a> ChunkedUpload<'a> {
 
     /// Adds a chunk with its length and signature. An empty chunk marks the end of the content.
     fn chunk(mut self, chunk: &[u8]) -> Self {
-        let signature = self.sign("-PAYLOAD", ";chunk-signature=", &format!("{}\n{}", sha256(""), sha256(chunk)));
+        let signature = self.sign(
+            "-PAYLOAD",
+            ";chunk-signature=",
+            &format!("{}\n{}", sha256(""), sha256(chunk)),
+        );
         self.body.extend(format!("{:x}{signature}\r\n", chunk.len()).bytes());
         self.raw(chunk).raw(if chunk.is_empty() { b"" } else { b"\r\n" })
     }
@@ -140,7 +161,11 @@ impl<'a> ChunkedUpload<'a> {
     fn trailer(self, content: &[u8]) -> Self {
         let mut upload = self.chunk(b"");
         let trailer = format!("{CHECKSUM}:{}", checksum(content));
-        let signature = upload.sign("-TRAILER", "\r\nx-amz-trailer-signature:", &sha256(format!("{trailer}\n")));
+        let signature = upload.sign(
+            "-TRAILER",
+            "\r\nx-amz-trailer-signature:",
+            &sha256(format!("{trailer}\n")),
+        );
         upload.raw(format!("{trailer}{signature}\r\n\r\n").as_bytes())
     }
 
@@ -155,17 +180,26 @@ impl<'a> ChunkedUpload<'a> {
 fn a_chunked_body_needs_all_its_bytes_its_last_chunk_and_a_right_trailer() {
     let s3 = S3::shared();
     s3.put("/chunked").header("x-amz-acl", "public-read-write").send().succeeds();
-    let cases =
-        || [false, true].into_iter().flat_map(|is_signed| [100, 5_000_000].map(|size| (is_signed, bytes(size, 3))));
+    let cases = || {
+        [false, true]
+            .into_iter()
+            .flat_map(|is_signed| [100, 5_000_000].map(|size| (is_signed, bytes(size, 3))))
+    };
 
     for (is_signed, content) in cases() {
         let (first, second) = content.split_at(content.len() - 60);
-        let partial_upload = || ChunkedUpload::new(&s3, "/chunked/a", content.len(), is_signed).chunk(first);
+        let partial_upload =
+            || ChunkedUpload::new(&s3, "/chunked/a", content.len(), is_signed).chunk(first);
         partial_upload().send().fails(400, "IncompleteBody");
         partial_upload().trailer(first).send().fails(400, "IncompleteBody");
         partial_upload().chunk(second).send().fails(400, "IncompleteBody");
         partial_upload().chunk(second).chunk(b"").raw(b"\r\n").send().fails(400, "IncompleteBody");
-        partial_upload().chunk(second).chunk(b"more").trailer(&content).send().fails(400, "IncompleteBody");
+        partial_upload()
+            .chunk(second)
+            .chunk(b"more")
+            .trailer(&content)
+            .send()
+            .fails(400, "IncompleteBody");
         partial_upload().chunk(second).trailer(first).send().fails(400, "BadDigest");
     }
 
@@ -185,7 +219,12 @@ fn a_chunked_body_needs_all_its_bytes_its_last_chunk_and_a_right_trailer() {
 
     for (is_signed, content) in cases().chain([(false, Vec::new()), (true, Vec::new())]) {
         let upload = ChunkedUpload::new(&s3, "/chunked/a", content.len(), is_signed);
-        let response = content.chunks(3_000_000).fold(upload, ChunkedUpload::chunk).trailer(&content).send().succeeds();
+        let response = content
+            .chunks(3_000_000)
+            .fold(upload, ChunkedUpload::chunk)
+            .trailer(&content)
+            .send()
+            .succeeds();
         assert_eq!(response.header(CHECKSUM), Some(checksum(&content).as_str()));
         assert!(s3.get("/chunked/a").send().succeeds().body == content);
     }

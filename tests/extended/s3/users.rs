@@ -30,20 +30,27 @@ fn the_quota_of_a_user_covers_its_home_and_all_its_buckets() {
 fn object_lock_needs_a_permission_with_a_longest_retention() {
     let s3 = S3::shared().new_user("locker");
     run(&s3, "users set locker --object-lock none").succeeds();
-    let create = || s3.put("/locker-vault").header("x-amz-bucket-object-lock-enabled", "true").send();
+    let create =
+        || s3.put("/locker-vault").header("x-amz-bucket-object-lock-enabled", "true").send();
     assert!(create().fails(403, "AccessDenied").text().contains("--object-lock"));
 
     run(&s3, "users set locker --object-lock 30d").succeeds();
     create().succeeds();
     let put = s3.put("/locker-vault/a").header("x-amz-object-lock-mode", "COMPLIANCE");
-    let response = put.header("x-amz-object-lock-retain-until-date", "2099-01-01T00:00:00Z").body("text").send();
+    let response = put
+        .header("x-amz-object-lock-retain-until-date", "2099-01-01T00:00:00Z")
+        .body("text")
+        .send();
     assert!(response.fails(403, "AccessDenied").text().contains("30 days"));
 
     let set_default = |days: u32| {
-        let rule =
-            format!("<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>{days}</Days></DefaultRetention></Rule>");
+        let rule = format!(
+            "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>{days}</Days></\
+             DefaultRetention></Rule>"
+        );
         let body = format!(
-            "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"
+            "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</\
+             ObjectLockConfiguration>"
         );
         s3.put("/locker-vault?object-lock").body(body).send()
     };
@@ -52,7 +59,10 @@ fn object_lock_needs_a_permission_with_a_longest_retention() {
 
     run(&s3, "users set locker --object-lock 36525d").succeeds();
     let put = s3.put("/locker-vault/a").header("x-amz-object-lock-mode", "COMPLIANCE");
-    put.header("x-amz-object-lock-retain-until-date", "2200-01-01T00:00:00Z").body("text").send().succeeds();
+    put.header("x-amz-object-lock-retain-until-date", "2200-01-01T00:00:00Z")
+        .body("text")
+        .send()
+        .succeeds();
 
     // Without the permission, the bucket's default retention no longer applies.
     run(&s3, "users set locker --object-lock none").succeeds();
@@ -73,13 +83,19 @@ fn a_disabled_user_returns_and_a_bucket_outlasts_its_owner() {
     assert_eq!(guest.get("/").send().values("Name"), ["left-behind"]);
 
     run(&owner, "users disable leaver").succeeds();
-    assert!(owner.get("/left-behind").send().fails(403, "AccessDenied").text().contains("disabled"));
+    assert!(
+        owner.get("/left-behind").send().fails(403, "AccessDenied").text().contains("disabled")
+    );
     run(&owner, "users enable leaver").succeeds();
     owner.get("/left-behind").send().succeeds();
 
     run(&owner, "grant left-behind --user stayer --allow all").succeeds();
     run(&owner, "users remove leaver --yes").succeeds();
-    guest.put("/left-behind?acl").body(guest.get("/left-behind?acl").send().succeeds().body).send().succeeds();
+    guest
+        .put("/left-behind?acl")
+        .body(guest.get("/left-behind?acl").send().succeeds().body)
+        .send()
+        .succeeds();
     run(&owner, "s3 bucket set left-behind --owner stayer").succeeds();
     assert_eq!(guest.get("/left-behind?acl").send().values("ID"), ["stayer", "stayer"]);
 }
@@ -93,7 +109,11 @@ fn only_an_administrator_purges_what_is_young() {
     run(&s3, "rm home/ann/a").succeeds();
 
     let refusal = run(&s3, &format!("purge home/ann/a --yes --cluster {}", client_file.display()));
-    assert!(refusal.code != 0 && refusal.stderr.contains("only an administrator can purge"), "{}", refusal.stderr);
+    assert!(
+        refusal.code != 0 && refusal.stderr.contains("only an administrator can purge"),
+        "{}",
+        refusal.stderr
+    );
     run(&s3, "undelete home/ann/a").succeeds();
 
     run(&s3, "rm home/ann/a").succeeds();
@@ -121,8 +141,10 @@ fn a_user_cannot_leave_its_quota_and_it_ends_with_the_user() {
     }
 
     let mut create = s3.cluster.command(&["s3", "bucket", "create", "escape-3", "--cluster"]);
-    // `wait` has a shorter timeout than `run`. It fails the test if the client waits for the trash to expire.
-    CommandResult::wait(create.arg(&client_file).spawn().unwrap()).fails(12, "dfs-cli purge -r BUCKET");
+    // `wait` has a shorter timeout than `run`. It fails the test if the client waits for the trash
+    // to expire.
+    CommandResult::wait(create.arg(&client_file).spawn().unwrap())
+        .fails(12, "dfs-cli purge -r BUCKET");
     let key = key_in(&s3.cluster.json(&["s3", "key", "create", "--user", "escaper"]));
     S3 { key, ..s3.clone() }.put("/escape-3").send().fails(403, "QuotaExceeded");
 

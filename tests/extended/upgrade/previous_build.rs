@@ -1,7 +1,10 @@
-//! Tests guarantee A101 (`docs/GUARANTEES.md`) with a real earlier build. `scripts/upgrade` runs this.
+//! Tests guarantee A101 (`docs/GUARANTEES.md`) with a real earlier build. `scripts/upgrade` runs
+//! this.
 
 use dfs_core::format::FormatLevel;
-use dfs_tests::cluster::{Cluster, CommandResult, build, bytes, this_build, wait_until, wait_within};
+use dfs_tests::cluster::{
+    Cluster, CommandResult, build, bytes, this_build, wait_until, wait_within,
+};
 use dfs_tests::s3::{Request, key_in};
 use dfs_tests::site::Site;
 use serde_json::Value;
@@ -64,7 +67,8 @@ impl MixedCluster {
             mixed.attempt(program, machine, &format!("{line} {}", site.host(machine))).succeeds();
             site.start_as(machine, site.command_of(build(program), machine, "serve"));
         };
-        let join_command = |role: &str| format!("join {}", mixed.run(&previous, &format!("invite {role}")));
+        let join_command =
+            |role: &str| format!("join {}", mixed.run(&previous, &format!("invite {role}")));
 
         // Set up the servers with the previous build.
         add_machine(&previous, 1, "init --data a1 b1 --same-disk".to_owned());
@@ -80,13 +84,18 @@ impl MixedCluster {
 
         mixed.run(&previous, "users add dev --no-file");
         mixed.run(&previous, "users set dev --buckets 5");
-        let key = serde_json::from_str(&mixed.run(&previous, "s3 key create --user dev --json")).unwrap();
+        let key =
+            serde_json::from_str(&mixed.run(&previous, "s3 key create --user dev --json")).unwrap();
 
         // Give each build a gateway on its own machine, a mount, and a command line.
         let mut interfaces = Vec::new();
         for (program, machine) in [(previous.as_str(), 4), (this_build(), 5)] {
             let address = format!("{}:7900", site.address(machine));
-            add_machine(program, machine, format!("{} --s3-listen {address}", join_command("gateway")));
+            add_machine(
+                program,
+                machine,
+                format!("{} --s3-listen {address}", join_command("gateway")),
+            );
             wait_until("the gateway serves", || site.log(machine).contains("serving S3"));
 
             if !dfs_tests::mount::is_skipped(&[]) {
@@ -96,7 +105,8 @@ impl MixedCluster {
                 interfaces.push(Interface::Mount(path));
             }
 
-            interfaces.extend([Interface::CommandLine(program.to_owned()), Interface::Gateway(address)]);
+            interfaces
+                .extend([Interface::CommandLine(program.to_owned()), Interface::Gateway(address)]);
         }
 
         let gateway = format!("{}:7900", site.address(4));
@@ -107,7 +117,8 @@ impl MixedCluster {
         for bucket in BUCKETS.iter().chain(&["large"]) {
             mixed.s3(&gateway, "PUT", bucket).send().succeeds();
         }
-        let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+        let versioning =
+            "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
         mixed.s3(&gateway, "PUT", "versioned?versioning").body(versioning).send().succeeds();
 
         for (interface, (name, content)) in mixed.old_interfaces().iter().zip(mixed.large_files()) {
@@ -168,13 +179,20 @@ impl MixedCluster {
         match interface {
             Interface::CommandLine(program) => {
                 fs::write(self.site.path("source"), content).unwrap();
-                self.run(program, &format!("upload -f source -n {name} --chunk-size 64KiB --overwrite"));
+                self.run(
+                    program,
+                    &format!("upload -f source -n {name} --chunk-size 64KiB --overwrite"),
+                );
             }
             Interface::Mount(root) => {
                 let mut file = fs::File::create(root.join(name)).unwrap();
-                std::io::Write::write_all(&mut file, content).and_then(|()| file.sync_all()).unwrap();
+                std::io::Write::write_all(&mut file, content)
+                    .and_then(|()| file.sync_all())
+                    .unwrap();
             }
-            Interface::Gateway(address) => drop(self.s3(address, "PUT", name).body(content).send().succeeds()),
+            Interface::Gateway(address) => {
+                drop(self.s3(address, "PUT", name).body(content).send().succeeds())
+            }
         }
     }
 
@@ -194,7 +212,10 @@ impl MixedCluster {
     fn files(&self, round: usize) -> impl Iterator<Item = (String, Vec<u8>)> {
         let bucket = BUCKETS[round % 2];
         (0..self.interfaces.len()).map(move |interface| {
-            (format!("{bucket}/{round}-{interface}"), bytes(100_000, (10 * round + interface) as u64))
+            (
+                format!("{bucket}/{round}-{interface}"),
+                bytes(100_000, (10 * round + interface) as u64),
+            )
         })
     }
 
@@ -257,7 +278,8 @@ impl MixedCluster {
                 }
             });
 
-            let results = BUCKETS.map(|bucket| self.site.admin(&format!("snapshot create {bucket} upgraded")));
+            let results = BUCKETS
+                .map(|bucket| self.site.admin(&format!("snapshot create {bucket} upgraded")));
             should_stop.store(true, Ordering::Relaxed);
             for result in results {
                 result.succeeds();
@@ -266,8 +288,15 @@ impl MixedCluster {
 
         self.work(round);
         for (index, (name, content)) in files.iter().enumerate() {
-            self.write(&self.old_interfaces()[index % self.old_interfaces().len()], name, b"overwritten");
-            assert!(self.read(new_interface, &name.replace('/', "/.snapshots/upgraded/")) == *content, "{name}");
+            self.write(
+                &self.old_interfaces()[index % self.old_interfaces().len()],
+                name,
+                b"overwritten",
+            );
+            assert!(
+                self.read(new_interface, &name.replace('/', "/.snapshots/upgraded/")) == *content,
+                "{name}"
+            );
         }
 
         for bucket in BUCKETS {
@@ -276,9 +305,14 @@ impl MixedCluster {
 
         // Check that the restore kept the hard link.
         if let Interface::Mount(root) = old_interface {
-            let [first, link] = ["plain/0-0", LINK].map(|name| fs::metadata(root.join(name)).unwrap().ino());
+            let [first, link] =
+                ["plain/0-0", LINK].map(|name| fs::metadata(root.join(name)).unwrap().ino());
             assert_eq!(first, link);
-            assert_eq!(root.join("plain/.snapshots").exists(), !self.is_from_level_1, "only 0.1.0 sees no snapshots");
+            assert_eq!(
+                root.join("plain/.snapshots").exists(),
+                !self.is_from_level_1,
+                "only 0.1.0 sees no snapshots"
+            );
         }
     }
 
@@ -315,7 +349,12 @@ impl MixedCluster {
         let site = &self.site;
         let used_bytes = || {
             let nodes = site.json("nodes");
-            nodes["storage"].as_array().unwrap().iter().filter_map(|node| node["used_bytes"].as_u64()).sum::<u64>()
+            nodes["storage"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .filter_map(|node| node["used_bytes"].as_u64())
+                .sum::<u64>()
         };
 
         if self.is_from_level_1 {
@@ -332,7 +371,8 @@ impl MixedCluster {
         site.admin("erasure on --yes --force").succeeds();
         wait_within(Duration::from_secs(600), "the files take half the space", || {
             // Going from three replicas to stripes frees about 1.5 times the size of the files.
-            used_bytes() + size * 14 / 10 < bytes_before && site.json("erasure status")["coded_bytes"] == size
+            used_bytes() + size * 14 / 10 < bytes_before
+                && site.json("erasure status")["coded_bytes"] == size
         });
 
         self.read_large_files(self.old_interfaces());
@@ -341,14 +381,19 @@ impl MixedCluster {
     fn read_large_files(&self, interfaces: &[Interface]) {
         for (name, content) in self.large_files() {
             for interface in interfaces {
-                assert!(self.read(interface, &name) == content, "{interface:?} reads other bytes of {name}");
+                assert!(
+                    self.read(interface, &name) == content,
+                    "{interface:?} reads other bytes of {name}"
+                );
             }
         }
     }
 
-    /// Waits until the nodes have compared their states, and checks that none has found a difference.
+    /// Waits until the nodes have compared their states, and checks that none has found a
+    /// difference.
     fn assert_states_agree(&self) {
-        // Keep adding log entries: the leader asks for the digests every ten seconds, and 0.1.0 computes one only every 64 entries.
+        // Keep adding log entries: the leader asks for the digests every ten seconds, and 0.1.0
+        // computes one only every 64 entries.
         let start = tokio::time::Instant::now();
         while start.elapsed() < Duration::from_secs(12) {
             self.run(&self.previous, "mkdir --parents plain/directory");
@@ -400,7 +445,12 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
 
     // New features are refused until the upgrade is finalized.
     if mixed.is_from_level_1 {
-        for line in ["erasure on --yes", "snapshot create plain early", "mirror allow plain early", "csi setup k8s"] {
+        for line in [
+            "erasure on --yes",
+            "snapshot create plain early",
+            "mirror allow plain early",
+            "csi setup k8s",
+        ] {
             mixed.site.admin(line).fails(6, "level 2");
         }
     }
@@ -423,11 +473,15 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
 
     let reader = Interface::CommandLine(this_build().to_owned());
     assert!(
-        (0..rounds).flat_map(|round| mixed.files(round)).all(|(name, content)| mixed.read(&reader, &name) == content)
+        (0..rounds)
+            .flat_map(|round| mixed.files(round))
+            .all(|(name, content)| mixed.read(&reader, &name) == content)
     );
     for program in [&mixed.previous, this_build()] {
         mixed.run(program, "verify --all");
-        wait_until("the cluster is healthy", || mixed.attempt(program, 0, "status --check").code == 0);
+        wait_until("the cluster is healthy", || {
+            mixed.attempt(program, 0, "status --check").code == 0
+        });
     }
 
     // This build reads the coded files while a machine is offline.
@@ -440,17 +494,22 @@ fn a_cluster_in_use_is_upgraded_goes_back_goes_forward_is_finalized_and_gets_eac
 fn a_local_cluster_is_upgraded_node_by_node() {
     let cluster = Cluster::empty();
     let mut start = build(&previous_build());
-    start.args(["cluster", "up", "-d", "-m", "1", "-s", "1", "-g", "1", "--dir"]).arg(cluster.path());
+    start
+        .args(["cluster", "up", "-d", "-m", "1", "-s", "1", "-g", "1", "--dir"])
+        .arg(cluster.path());
     CommandResult::run(start).succeeds();
     cluster.put("a", b"content");
 
     for node in ["metadata-1", "storage-1", "gateway-1"] {
         cluster.launcher(&["restart", node]).succeeds();
-        let executable = fs::read_link(format!("/proc/{}/exe", cluster.process(node).as_raw_nonzero()));
+        let executable =
+            fs::read_link(format!("/proc/{}/exe", cluster.process(node).as_raw_nonzero()));
         assert_eq!(executable.unwrap(), fs::canonicalize(this_build()).unwrap());
         assert_eq!(cluster.get("a"), b"content");
     }
 
-    cluster.run(&["upgrade", "finalize", "--backup", cluster.path().join("backup").to_str().unwrap()]).succeeds();
+    cluster
+        .run(&["upgrade", "finalize", "--backup", cluster.path().join("backup").to_str().unwrap()])
+        .succeeds();
     assert_eq!(cluster.get("a"), b"content");
 }

@@ -1,4 +1,5 @@
-//! Checks that the layers of `client` import one way, and that only the top layer names `dfs-cli`. See ADR 0070.
+//! Checks that the layers of `client` import one way, and that only the top layer names `dfs-cli`.
+//! See ADR 0070.
 //!
 //! The check reads the sources as text, and relies on the layout that rustfmt gives them.
 
@@ -66,7 +67,8 @@ fn read_sources() -> Vec<SourceFile> {
             pending.extend(entries.map(|entry| entry.expect("an entry").path()));
         } else {
             let text = std::fs::read_to_string(&path).expect("the file is readable");
-            let path = path.strip_prefix(&root).expect("a path below the root").display().to_string();
+            let path =
+                path.strip_prefix(&root).expect("a path below the root").display().to_string();
             sources.push(SourceFile { path, text });
         }
     }
@@ -75,7 +77,8 @@ fn read_sources() -> Vec<SourceFile> {
     sources
 }
 
-/// Returns the methods that higher layers add to the types that `layer` can use. Calling one needs no import.
+/// Returns the methods that higher layers add to the types that `layer` can use. Calling one needs
+/// no import.
 fn methods_above(sources: &[SourceFile], layer: usize) -> BTreeSet<&str> {
     let mut types = BTreeSet::new();
     let mut functions = BTreeSet::new();
@@ -85,9 +88,13 @@ fn methods_above(sources: &[SourceFile], layer: usize) -> BTreeSet<&str> {
         functions.extend(file.words_after("fn "));
     }
 
-    // Skip the names that exist on both sides, because the text of a call does not show which one it means.
+    // Skip the names that exist on both sides, because the text of a call does not show which one
+    // it means.
     let higher_files = sources.iter().filter(|file| file.layer() > layer);
-    higher_files.flat_map(|file| file.methods_of(&types)).filter(|name| !functions.contains(name)).collect()
+    higher_files
+        .flat_map(|file| file.methods_of(&types))
+        .filter(|name| !functions.contains(name))
+        .collect()
 }
 
 /// Returns one sentence for each rule that a file breaks.
@@ -109,7 +116,10 @@ fn violations_in(file: &SourceFile, higher_methods: &BTreeSet<&str>) -> Vec<Stri
 
     for method in higher_methods {
         let calls = [format!(".{method}("), format!("::{method}("), format!("::{method})")];
-        if calls.iter().any(|call| file.text.contains(call) && file.code().any(|line| line.contains(call))) {
+        if calls
+            .iter()
+            .any(|call| file.text.contains(call) && file.code().any(|line| line.contains(call)))
+        {
             violations.push(format!("{path} calls {method}, a method of a higher layer"));
         }
     }

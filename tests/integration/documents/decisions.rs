@@ -21,7 +21,9 @@ fn the_index_lists_every_decision_record_with_its_status() {
             .unwrap_or_else(|| panic!("{name} has no status"));
 
         let first_cell = format!("| [{}]({name}) |", &name[..4]);
-        let is_listed = index.lines().any(|row| row.starts_with(&first_cell) && row.contains(&format!("| {status}")));
+        let is_listed = index
+            .lines()
+            .any(|row| row.starts_with(&first_cell) && row.contains(&format!("| {status}")));
         assert!(is_listed, "docs/adr/README.md must list {name} as {status}");
     }
 }

@@ -16,7 +16,8 @@ async fn the_examples_of_the_client_library_work() {
     let client = Client::connect(cluster.path()).await.unwrap();
     files::use_files(&client).await.unwrap();
 
-    let counts = tokio::try_join!(counter::increment(&client), counter::increment(&client)).unwrap();
+    let counts =
+        tokio::try_join!(counter::increment(&client), counter::increment(&client)).unwrap();
     assert!(matches!(counts, (1, 2) | (2, 1)), "{counts:?}");
     client.close().await;
 }

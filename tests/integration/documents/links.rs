@@ -1,10 +1,12 @@
-//! Checks the links of all Markdown files, and the source files that the guides name. Links to other sites are not checked.
+//! Checks the links of all Markdown files, and the source files that the guides name. Links to
+//! other sites are not checked.
 
 use super::{lines, root};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The documents whose paths in backticks must exist. Decision records may name files that have moved since.
+/// The documents whose paths in backticks must exist. Decision records may name files that have
+/// moved since.
 const GUIDES: [&str; 4] = ["README.md", "CONTRIBUTING.md", "SECURITY.md", "docs/ARCHITECTURE.md"];
 
 /// Returns the Markdown files below `directory`. Skips hidden and build directories.
@@ -34,25 +36,33 @@ fn prose(markdown: &str) -> impl Iterator<Item = &str> {
 
 /// Returns the targets of the links and images.
 fn targets(markdown: &str) -> impl Iterator<Item = &str> {
-    prose(markdown).flat_map(|line| line.split("](").skip(1)).filter_map(|rest| Some(rest.split_once(')')?.0))
+    prose(markdown)
+        .flat_map(|line| line.split("](").skip(1))
+        .filter_map(|rest| Some(rest.split_once(')')?.0))
 }
 
 /// Returns the anchors that GitHub gives to the headings.
 fn anchors(markdown: &str) -> impl Iterator<Item = String> {
     prose(markdown).filter(|line| line.starts_with('#')).map(|heading| {
         let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-        words.chars().filter(|letter| letter.is_alphanumeric() || matches!(letter, '-' | '_')).collect()
+        words
+            .chars()
+            .filter(|letter| letter.is_alphanumeric() || matches!(letter, '-' | '_'))
+            .collect()
     })
 }
 
-/// Returns true if a link in `document` leads to an existing file, and to its heading if it names one.
+/// Returns true if a link in `document` leads to an existing file, and to its heading if it names
+/// one.
 fn resolves(document: &Path, target: &str) -> bool {
     let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
-    let path = if file.is_empty() { document.to_owned() } else { document.parent().unwrap().join(file) };
+    let path =
+        if file.is_empty() { document.to_owned() } else { document.parent().unwrap().join(file) };
 
     match anchor {
         "" => path.exists(),
-        _ => fs::read_to_string(path).is_ok_and(|text| anchors(&text).any(|heading| heading == anchor)),
+        _ => fs::read_to_string(path)
+            .is_ok_and(|text| anchors(&text).any(|heading| heading == anchor)),
     }
 }
 
@@ -61,7 +71,9 @@ fn the_links_between_documents_resolve() {
     let mut link_count = 0;
     let mut broken_links = Vec::new();
     for document in documents(&root()) {
-        for target in targets(&fs::read_to_string(&document).unwrap()).filter(|target| !target.contains("://")) {
+        for target in targets(&fs::read_to_string(&document).unwrap())
+            .filter(|target| !target.contains("://"))
+        {
             link_count += 1;
             if !resolves(&document, target) {
                 broken_links.push(format!("{}: {target}", document.display()));
@@ -81,10 +93,14 @@ fn the_source_files_that_the_guides_name_exist() {
         let text = fs::read_to_string(root().join(guide)).unwrap();
         let code_spans = prose(&text).flat_map(|line| line.split('`').skip(1).step_by(2));
         let paths = code_spans.filter(|code| !code.contains(' ') && code.contains('/'));
-        let source_paths =
-            paths.filter(|path| path.contains("/src/") || path.starts_with("scripts/") || path.ends_with(".rs"));
-        missing_paths
-            .extend(source_paths.filter(|path| !root().join(path).exists()).map(|path| format!("{guide}: {path}")));
+        let source_paths = paths.filter(|path| {
+            path.contains("/src/") || path.starts_with("scripts/") || path.ends_with(".rs")
+        });
+        missing_paths.extend(
+            source_paths
+                .filter(|path| !root().join(path).exists())
+                .map(|path| format!("{guide}: {path}")),
+        );
     }
 
     assert!(missing_paths.is_empty(), "{missing_paths:#?}");

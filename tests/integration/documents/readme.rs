@@ -2,11 +2,14 @@
 //!
 //! The lines of their `sh` blocks run in order, as a new user with an empty home directory.
 //!
-//! Tests cannot run `cargo` inside `cargo test`. So the program under test replaces `cargo build`, `sim/tests/command.rs`
-//! runs the simulator's commands, and `.ci/run` must contain the other `cargo` commands.
+//! Tests cannot run `cargo` inside `cargo test`. So the program under test replaces `cargo build`,
+//! `sim/tests/command.rs` runs the simulator's commands, and `.ci/run` must contain the other
+//! `cargo` commands.
 
 use super::{lines, root};
-use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, build, bytes, finish, signal, this_build, wait_until};
+use dfs_tests::cluster::{
+    Cluster, CommandResult, TIMEOUT, build, bytes, finish, signal, this_build, wait_until,
+};
 use dfs_tests::mount::is_skipped;
 use rustix::process::Signal;
 use std::fs::{self, File};
@@ -18,8 +21,10 @@ use tempfile::TempDir;
 const ENDLESS: [(&str, &str); 1] = [("dfs-cli dashboard", "http://")];
 /// Commands that fail while a node or a replica is missing.
 ///
-/// A user types them seconds after a restart. The test is faster, so it waits for the cluster first.
-const NEED_WHOLE_CLUSTER: [&str; 4] = ["dfs-cli chaos", "dfs-cli maintenance", "dfs-cli verify", "dfs-cli status"];
+/// A user types them seconds after a restart. The test is faster, so it waits for the cluster
+/// first.
+const NEED_WHOLE_CLUSTER: [&str; 4] =
+    ["dfs-cli chaos", "dfs-cli maintenance", "dfs-cli verify", "dfs-cli status"];
 /// The local directory on which the README mounts the cluster.
 const MOUNT_POINT: &str = "dfs";
 
@@ -29,7 +34,11 @@ fn commands(document: &str) -> Vec<String> {
 
     let mut commands = Vec::new();
     for (language, line) in lines(&text) {
-        assert_ne!(language, Some(""), "mark this block as `sh`, or as `text` if it has no commands: {line}");
+        assert_ne!(
+            language,
+            Some(""),
+            "mark this block as `sh`, or as `text` if it has no commands: {line}"
+        );
         let command = line.split(" #").next().unwrap().trim();
         if language == Some("sh") && !command.is_empty() && !command.starts_with('#') {
             commands.push(command.to_owned());
@@ -48,7 +57,9 @@ impl User {
     fn new(home: TempDir) -> User {
         let path = home.path();
         fs::create_dir_all(path.join("photos/2026")).unwrap();
-        for (name, length) in [("big.iso", 5_000_000), ("photos/cat.jpg", 70_000), ("photos/2026/dog.jpg", 900)] {
+        for (name, length) in
+            [("big.iso", 5_000_000), ("photos/cat.jpg", 70_000), ("photos/2026/dog.jpg", 900)]
+        {
             fs::write(path.join(name), bytes(length, 34)).unwrap();
         }
 
@@ -62,10 +73,15 @@ impl User {
         let home = self.home.path();
         let inherited_paths: Vec<PathBuf> =
             std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
-        let path = std::env::join_paths([home.join("bin")].into_iter().chain(inherited_paths)).unwrap();
+        let path =
+            std::env::join_paths([home.join("bin")].into_iter().chain(inherited_paths)).unwrap();
 
         let mut shell = build("bash");
-        shell.args(["-euo", "pipefail", "-c", line]).current_dir(home).env("HOME", home).env("PATH", path);
+        shell
+            .args(["-euo", "pipefail", "-c", line])
+            .current_dir(home)
+            .env("HOME", home)
+            .env("PATH", path);
         shell.env_remove("XDG_STATE_HOME").env_remove("XDG_CONFIG_HOME");
         shell
     }
@@ -93,7 +109,9 @@ impl User {
 
     /// Returns true if all storage nodes are alive and `fsck` finds no problem.
     fn is_cluster_whole(&self) -> bool {
-        let Ok(nodes) = serde_json::from_str::<serde_json::Value>(&self.run("dfs-cli nodes --json").stdout) else {
+        let Ok(nodes) =
+            serde_json::from_str::<serde_json::Value>(&self.run("dfs-cli nodes --json").stdout)
+        else {
             return false;
         };
 
@@ -121,7 +139,8 @@ fn the_commands_of_the_longer_tour_succeed() {
 
 /// Runs the commands of a document, and checks that each succeeds.
 fn follow(document: &str) {
-    // The document starts its own cluster. This empty one only counts towards the limit on running clusters.
+    // The document starts its own cluster. This empty one only counts towards the limit on running
+    // clusters.
     let placeholder = Cluster::empty();
     let user = User::new(placeholder.scratch());
     let can_mount = !is_skipped(&[]);
@@ -130,7 +149,10 @@ fn follow(document: &str) {
     let commands = commands(document);
     assert!(commands.iter().any(|line| line.starts_with("dfs-cli ")), "{commands:?}");
 
-    for line in commands.iter().filter(|line| !line.starts_with("cargo ") && (can_mount || !uses_mount(line))) {
+    for line in commands
+        .iter()
+        .filter(|line| !line.starts_with("cargo ") && (can_mount || !uses_mount(line)))
+    {
         if line.contains("aws ") && user.run("command -v aws").code != 0 {
             dfs_tests::cluster::skip_for_program(format_args!("`{line}` needs aws"));
             continue;
@@ -152,14 +174,21 @@ fn follow(document: &str) {
 #[test]
 fn ci_runs_the_cargo_commands_of_the_readme() {
     let script = fs::read_to_string(root().join(".ci/run")).unwrap();
-    let is_run_by_tests = |line: &str| line.starts_with("cargo build") || line.contains("-p dfs-sim");
+    let is_run_by_tests =
+        |line: &str| line.starts_with("cargo build") || line.contains("-p dfs-sim");
 
-    for command in commands("README.md").iter().filter(|line| line.starts_with("cargo ") && !is_run_by_tests(line)) {
+    for command in commands("README.md")
+        .iter()
+        .filter(|line| line.starts_with("cargo ") && !is_run_by_tests(line))
+    {
         // Look for the command's words in order, because CI can add options such as `--locked`.
         let runs_command = |line: &str| {
             let mut words = line.split_whitespace();
             command.split_whitespace().all(|expected_word| words.any(|word| word == expected_word))
         };
-        assert!(script.lines().filter(|line| !line.starts_with('#')).any(runs_command), ".ci/run lacks `{command}`");
+        assert!(
+            script.lines().filter(|line| !line.starts_with('#')).any(runs_command),
+            ".ci/run lacks `{command}`"
+        );
     }
 }

@@ -29,12 +29,17 @@ fn disks_are_added_replaced_and_removed_while_the_service_runs() {
 
     site.run(1, "disks replace storage-2 e --same-disk").succeeds();
     site.until_whole(1, 4);
-    wait_until("the disk is no longer new", || site.path("e/NODE").exists() && !site.path("e/NEW").exists());
+    wait_until("the disk is no longer new", || {
+        site.path("e/NODE").exists() && !site.path("e/NEW").exists()
+    });
 
     site.run(1, "disks remove a").succeeds();
     site.until_whole(1, 3);
     site.until_repaired();
     site.check(1);
     let listing = site.run(1, "disks list").succeeds().stdout;
-    assert!(!listing.contains("storage-1") && listing.contains(site.path("e").to_str().unwrap()), "{listing}");
+    assert!(
+        !listing.contains("storage-1") && listing.contains(site.path("e").to_str().unwrap()),
+        "{listing}"
+    );
 }

@@ -14,15 +14,25 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     let site = Site::founded("a1");
     site.until_whole(1, 1);
     site.put(1);
-    let status = site.admin("status").stdout.replace('\n', " ").split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(status.contains("needs 2 more metadata nodes and 2 more machines with disks"), "{status}");
+    let status = site
+        .admin("status")
+        .stdout
+        .replace('\n', " ")
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ");
+    assert!(
+        status.contains("needs 2 more metadata nodes and 2 more machines with disks"),
+        "{status}"
+    );
     assert!(status.contains("dfs-cli invite metadata --uses 2"), "{status}");
 
     let invitation = site.invite("metadata --uses 3");
     for machine in [2, 3, 4] {
         let result = site.join(machine, &invitation, &format!("--data a{machine}")).succeeds();
         assert!(
-            result.stderr.contains(&format!("storage-{machine} ")) && result.stderr.contains("UDP 7001-7002"),
+            result.stderr.contains(&format!("storage-{machine} "))
+                && result.stderr.contains("UDP 7001-7002"),
             "{result:?}"
         );
         site.start(machine);
@@ -38,13 +48,20 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     assert_eq!(site.stop(1), Some(0));
     assert!(site.path("a1/segments").exists() && !site.path("m1/host.key").exists());
 
-    // The client still finds the cluster, although its file was written when only machine 1 existed.
+    // The client still finds the cluster, although its file was written when only machine 1
+    // existed.
     site.until_whole(3, 3);
     for seed in 1..=4 {
         site.check(seed);
     }
     site.run(2, "leave --yes").fails(6, "3 copies need 3 storage nodes");
-    assert!(site.json("nodes")["storage"].as_array().unwrap().iter().all(|node| node["mode"] == "active"));
+    assert!(
+        site.json("nodes")["storage"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|node| node["mode"] == "active")
+    );
 
     assert!(site.problems().contains(&"issuer_exposed".to_owned()));
     site.admin("certs rotate").succeeds();
@@ -52,10 +69,8 @@ fn a_cluster_grows_from_one_disk_to_three_machines_and_the_first_one_leaves() {
     site.put(5);
 
     // No log contains the invitation or a private key.
-    assert!(
-        (1..=4)
-            .all(|machine| !site.log(machine).contains(&invitation[5..40]) && !site.log(machine).contains("PRIVATE"))
-    );
+    assert!((1..=4).all(|machine| !site.log(machine).contains(&invitation[5..40])
+        && !site.log(machine).contains("PRIVATE")));
 }
 
 #[test]
@@ -76,10 +91,19 @@ fn a_user_joins_with_one_line_and_can_be_locked_out() {
     alice("invite admin alice").fails(11, "role admin");
 
     let doctor = alice("doctor").succeeds().stdout;
-    assert!(!doctor.contains("problem") && doctor.contains("the storage nodes were not checked"), "{doctor}");
+    assert!(
+        !doctor.contains("problem") && doctor.contains("the storage nodes were not checked"),
+        "{doctor}"
+    );
 
     let listing = site.admin("certs list").succeeds().stdout;
-    let key = listing.lines().find(|line| line.starts_with("client alice")).unwrap().split_whitespace().nth(3).unwrap();
+    let key = listing
+        .lines()
+        .find(|line| line.starts_with("client alice"))
+        .unwrap()
+        .split_whitespace()
+        .nth(3)
+        .unwrap();
     assert!(site.admin(&format!("certs revoke {key}")).succeeds().stderr.contains("client alice"));
     alice("ls home/alice").fails(11, "revoked");
     alice(&join).fails(11, "used up");

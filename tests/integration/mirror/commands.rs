@@ -27,7 +27,9 @@ fn wait_for_file(cluster: &Cluster, name: &str) {
 fn wait_for_failure(cluster: &Cluster, advice: &str) {
     wait_until(advice, || {
         let problems = cluster.json(&["status"])["problems"].as_array().unwrap().clone();
-        problems.iter().any(|problem| problem["kind"] == "mirror_fails" && problem.to_string().contains(advice))
+        problems.iter().any(|problem| {
+            problem["kind"] == "mirror_fails" && problem.to_string().contains(advice)
+        })
     });
 }
 
@@ -43,7 +45,9 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     let add = format!("mirror add projects --from {invitation} --every 1s");
     run(&second, &add).fails(6, "--keep NAME");
     assert!(!run(&second, "users list").succeeds().stdout.contains("mirror-"));
-    assert!(run(&second, &format!("{add} --keep own")).succeeds().stderr.contains("not copied: users"));
+    assert!(
+        run(&second, &format!("{add} --keep own")).succeeds().stderr.contains("not copied: users")
+    );
     wait_for_file(&second, "a");
 
     assert_eq!(second.get("projects/.snapshots/own/own"), b"own");
@@ -62,7 +66,10 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     first.put("projects/b", &bytes(1000, 2));
     second.launcher(&["up", "-d"]).succeeds();
     wait_for_file(&second, "b");
-    assert!(run(&second, "status").stdout.contains("projects: target") && status(&first)["users"][0] == "site-b");
+    assert!(
+        run(&second, "status").stdout.contains("projects: target")
+            && status(&first)["users"][0] == "site-b"
+    );
 
     // Switch over to the second site.
     run(&second, "mirror promote projects").fails(6, "not demoted");
@@ -71,29 +78,40 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
     run(&first, "mirror demote projects").succeeds();
     run(&second, "mirror resync projects").fails(6, "paused");
     run(&second, "mirror resume projects").succeeds();
-    assert!(run(&second, "mirror promote projects").succeeds().stderr.contains("nothing is missing"));
+    assert!(
+        run(&second, "mirror promote projects").succeeds().stderr.contains("nothing is missing")
+    );
 
     // Mirror in the other direction.
     second.put("projects/d", &second.get("projects/c"));
-    run(&first, &format!("mirror add projects --from {} --every 1s", allow(&second, "site-a"))).succeeds();
+    run(&first, &format!("mirror add projects --from {} --every 1s", allow(&second, "site-a")))
+        .succeeds();
     wait_for_file(&first, "d");
     assert!(!run(&first, "grants projects").succeeds().stdout.contains("site-b"));
 
     // Force a switch back, so that the sites diverge.
     run(&first, "mirror promote projects --force").succeeds();
     second.put("projects/only-second", b"2");
-    let refusal =
-        run(&second, &format!("mirror add projects --from {}", allow(&first, "site-b"))).fails(6, "was changed");
+    let refusal = run(&second, &format!("mirror add projects --from {}", allow(&first, "site-b")))
+        .fails(6, "was changed");
     assert!(refusal.stdout.contains("+\tonly-second"), "{}", refusal.stdout);
 
     for cluster in [&first, &second] {
         run(cluster, "mirror remove projects --yes").succeeds();
         run(cluster, "mirror status projects").fails(3, "no role");
 
-        let machine = std::fs::read_dir(cluster.path().join("hosts")).unwrap().next().unwrap().unwrap().path();
-        let is_key = |name: String| name.ends_with(".source.toml") || name.ends_with(".target.toml");
+        let machine = std::fs::read_dir(cluster.path().join("hosts"))
+            .unwrap()
+            .next()
+            .unwrap()
+            .unwrap()
+            .path();
+        let is_key =
+            |name: String| name.ends_with(".source.toml") || name.ends_with(".target.toml");
         wait_until("the keys are deleted", || {
-            !std::fs::read_dir(&machine).unwrap().any(|entry| is_key(entry.unwrap().file_name().into_string().unwrap()))
+            !std::fs::read_dir(&machine)
+                .unwrap()
+                .any(|entry| is_key(entry.unwrap().file_name().into_string().unwrap()))
         });
     }
 }
@@ -102,8 +120,10 @@ fn two_commands_set_up_a_mirror_and_the_sites_switch_there_and_back() {
 fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
     let [source, target] = two_clusters();
     source.put("projects/a", &bytes(1000, 1));
-    let add =
-        |site| run(&target, &format!("mirror add projects --from {} --every 1s", allow(&source, site))).succeeds();
+    let add = |site| {
+        run(&target, &format!("mirror add projects --from {} --every 1s", allow(&source, site)))
+            .succeeds()
+    };
     add("site-b");
     wait_for_file(&target, "a");
 
@@ -133,7 +153,9 @@ fn a_mirror_that_cannot_go_on_says_what_to_do_and_that_helps() {
     source.put("projects/d", &bytes(1000, 4));
     run(&target, "mirror resync projects").succeeds();
     assert_eq!(target.get("projects/.snapshots/latest/d"), bytes(1000, 4));
-    wait_until("the mirror works", || status(&target)["error"].is_null() && status(&target)["host"].is_string());
+    wait_until("the mirror works", || {
+        status(&target)["error"].is_null() && status(&target)["host"].is_string()
+    });
 
     // The source goes offline.
     source.launcher(&["down"]).succeeds();
@@ -154,7 +176,8 @@ fn the_key_of_the_other_site_can_only_read_its_directory() {
     }
 
     let client_file = cluster.path().join("site.toml").display().to_string();
-    run(&cluster, &format!("join {} --client-file {client_file}", allow(&cluster, "site-b"))).succeeds();
+    run(&cluster, &format!("join {} --client-file {client_file}", allow(&cluster, "site-b")))
+        .succeeds();
     let as_site = |line: &str| run(&cluster, &format!("{line} --cluster {client_file}"));
     assert_eq!(as_site("cat projects/a").succeeds().stdout, "1");
     for line in [

@@ -1,4 +1,5 @@
-//! Tests erasure coding on three hosts with two disks each, through the command line, a mount and S3.
+//! Tests erasure coding on three hosts with two disks each, through the command line, a mount and
+//! S3.
 
 use dfs_tests::cluster::{Cluster, CommandResult, TIMEOUT, bytes, wait_until, wait_within};
 use dfs_tests::mount::{Mounted, is_skipped};
@@ -28,7 +29,8 @@ struct CodedCluster {
     has_mounts: bool,
 }
 
-/// Returns the size of the files below a directory, without their holes. Files may be deleted meanwhile.
+/// Returns the size of the files below a directory, without their holes. Files may be deleted
+/// meanwhile.
 fn disk_bytes(path: &Path) -> u64 {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| disk_bytes(&entry.path())).sum(),
@@ -43,7 +45,13 @@ impl CodedCluster {
         cluster.launcher(&["up", "-d", "--hosts", "3", "-s", "6"]).succeeds();
         let settings = ["heartbeat_interval_ms=500ms", "backup_interval_ms=3s"];
         cluster.run(&[&["settings", "set"][..], &settings].concat()).succeeds();
-        assert!(cluster.run(&["erasure", "on", "--yes"]).succeeds().stdout.contains("any two disks, or of one host"));
+        assert!(
+            cluster
+                .run(&["erasure", "on", "--yes"])
+                .succeeds()
+                .stdout
+                .contains("any two disks, or of one host")
+        );
 
         let files = vec![
             ("put", bytes(5 << 20, 1)),
@@ -51,7 +59,8 @@ impl CodedCluster {
             ("written", bytes(4 << 20, 3)),
             ("piped", bytes(5_000_000, 4)),
         ];
-        let coded = CodedCluster { s3: S3::of(Arc::new(cluster)), files, has_mounts: !is_skipped(&[]) };
+        let coded =
+            CodedCluster { s3: S3::of(Arc::new(cluster)), files, has_mounts: !is_skipped(&[]) };
 
         coded.write_files();
         coded.wait_for_space(REPLICATED_FACTOR);
@@ -66,7 +75,8 @@ impl CodedCluster {
 
         self.cluster().put(&format!("{BUCKET}/uploaded"), &self.files[1].1);
 
-        let mut command = self.cluster().command(&["upload", "-f", "-", "-n", &format!("{BUCKET}/piped")]);
+        let mut command =
+            self.cluster().command(&["upload", "-f", "-", "-n", &format!("{BUCKET}/piped")]);
         let mut upload = command.stdin(Stdio::piped()).spawn().unwrap();
         upload.stdin.take().unwrap().write_all(&self.files[3].1).unwrap();
         CommandResult::wait(upload).succeeds();
@@ -84,7 +94,8 @@ impl CodedCluster {
         self.wait_for_space(CODED_FACTOR);
 
         wait_until("the disks have the space back", || {
-            // Count only the disks that have shrunk, because a disk that gets its first chunk preallocates space.
+            // Count only the disks that have shrunk, because a disk that gets its first chunk
+            // preallocates space.
             let disks = bytes_before.iter().zip(self.segment_bytes());
             let freed_bytes: u64 = disks.map(|(before, now)| before.saturating_sub(now)).sum();
             freed_bytes >= self.size() / 10 * 14
@@ -96,7 +107,8 @@ impl CodedCluster {
     }
 
     fn mount(&self) -> Option<Mounted> {
-        self.has_mounts.then(|| Mounted::start(Arc::clone(&self.s3.cluster), BUCKET.to_owned(), &[]))
+        self.has_mounts
+            .then(|| Mounted::start(Arc::clone(&self.s3.cluster), BUCKET.to_owned(), &[]))
     }
 
     fn size(&self) -> u64 {
@@ -105,15 +117,21 @@ impl CodedCluster {
 
     /// Returns the size of each disk's segments, as `du` would. It includes preallocated space.
     fn segment_bytes(&self) -> Vec<u64> {
-        (1..=6).map(|node| disk_bytes(&self.cluster().data(&format!("storage-{node}")).join("segments"))).collect()
+        (1..=6)
+            .map(|node| {
+                disk_bytes(&self.cluster().data(&format!("storage-{node}")).join("segments"))
+            })
+            .collect()
     }
 
-    /// Waits until the chunks take `factor` times the size of the files, and no group is being converted.
+    /// Waits until the chunks take `factor` times the size of the files, and no group is being
+    /// converted.
     fn wait_for_space(&self, factor: Range<f64>) {
         wait_within(6 * TIMEOUT, &format!("the files take {factor:?} times their size"), || {
             let nodes = self.cluster().json(&["nodes"]);
             let storage_nodes = nodes["storage"].as_array().unwrap();
-            let used_bytes: f64 = storage_nodes.iter().filter_map(|node| node["used_bytes"].as_f64()).sum();
+            let used_bytes: f64 =
+                storage_nodes.iter().filter_map(|node| node["used_bytes"].as_f64()).sum();
             if !factor.contains(&(used_bytes / self.size() as f64)) {
                 return false;
             }
@@ -143,12 +161,21 @@ impl CodedCluster {
 
             let get = || self.s3.get(&format!("/{path}"));
             assert!(get().send().body == *content, "GET of {name}");
-            assert!(get().header("range", format!("bytes={range}")).send().body == part, "GET of a range of {name}");
+            assert!(
+                get().header("range", format!("bytes={range}")).send().body == part,
+                "GET of a range of {name}"
+            );
 
             if let Some(mounted) = &mounted {
                 let mut buffer = vec![0; part.len()];
-                File::open(mounted.path(name)).unwrap().read_exact_at(&mut buffer, first as u64).unwrap();
-                assert!(buffer == part && fs::read(mounted.path(name)).unwrap() == *content, "{name} in a mount");
+                File::open(mounted.path(name))
+                    .unwrap()
+                    .read_exact_at(&mut buffer, first as u64)
+                    .unwrap();
+                assert!(
+                    buffer == part && fs::read(mounted.path(name)).unwrap() == *content,
+                    "{name} in a mount"
+                );
             }
         }
     }
@@ -186,7 +213,9 @@ fn coded_files_take_half_the_space_and_survive_a_host_or_two_disks() {
         fs::remove_dir_all(coded.cluster().data(&format!("storage-{disk}"))).unwrap();
     }
     coded.on_each("restart", wiped_disks);
-    wait_within(6 * TIMEOUT, "all members are intact", || coded.cluster().run(&["verify", "--all"]).code == 0);
+    wait_within(6 * TIMEOUT, "all members are intact", || {
+        coded.cluster().run(&["verify", "--all"]).code == 0
+    });
     coded.wait_for_space(CODED_FACTOR);
 
     coded.cluster().run(&["erasure", "off"]).succeeds();
@@ -208,5 +237,7 @@ fn coded_files_are_read_without_each_pair_of_disks() {
 
 #[test]
 fn coding_is_refused_without_enough_disks() {
-    Cluster::shared().run(&["erasure", "on", "--yes"]).fails(6, "a stripe needs 6 disks on 3 hosts");
+    Cluster::shared()
+        .run(&["erasure", "on", "--yes"])
+        .fails(6, "a stripe needs 6 disks on 3 hosts");
 }

@@ -1,4 +1,5 @@
-//! Tests guarantee 114: locks and lock files work across machines, and a program that lost its lock cannot write.
+//! Tests guarantee 114: locks and lock files work across machines, and a program that lost its lock
+//! cannot write.
 
 use dfs_tests::mount::Mounted;
 use dfs_tests::needs;

@@ -1,4 +1,5 @@
-//! Tests guarantee 106: real programs work. A second mount checks their results, so that no cache can hide an error.
+//! Tests guarantee 106: real programs work. A second mount checks their results, so that no cache
+//! can hide an error.
 
 use dfs_tests::mount::{INSERTS, Mounted};
 use dfs_tests::needs;
@@ -7,8 +8,12 @@ use dfs_tests::needs;
 pub fn sqlite_keeps_a_database() {
     needs!("sqlite3");
     let mount = Mounted::shared();
-    mount.run(&format!("{{ {INSERTS}; echo 'vacuum; pragma journal_mode=wal;'; {INSERTS}; }} | sqlite3 -bail db"));
-    mount.again(&[]).run("is $'ok\\n80' sqlite3 db 'pragma integrity_check; select count(*) from t'");
+    mount.run(&format!(
+        "{{ {INSERTS}; echo 'vacuum; pragma journal_mode=wal;'; {INSERTS}; }} | sqlite3 -bail db"
+    ));
+    mount
+        .again(&[])
+        .run("is $'ok\\n80' sqlite3 db 'pragma integrity_check; select count(*) from t'");
 }
 
 #[test]

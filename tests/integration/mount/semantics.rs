@@ -3,7 +3,9 @@
 use dfs_tests::cluster::bytes;
 use dfs_tests::mount::{MIB, Mounted};
 use dfs_tests::needs;
-use rustix::fs::{CWD, RenameFlags, XattrFlags, getxattr, listxattr, removexattr, renameat_with, setxattr};
+use rustix::fs::{
+    CWD, RenameFlags, XattrFlags, getxattr, listxattr, removexattr, renameat_with, setxattr,
+};
 use rustix::io::Errno;
 use std::fs::{self, File};
 use std::io::Write;
@@ -35,19 +37,26 @@ pub fn attributes_are_stored() {
     let mount = Mounted::shared();
     let owner = r#"owner=$([[ $UID = 0 ]] && echo 12:34 || echo $UID:$(id -g))"#;
     mount.run(&format!(
-        "{owner}; echo x >f; mkdir d; chown $owner f d; chmod 4750 f d; touch -d @1000.000000123 f d; cp -p f copy"
+        "{owner}; echo x >f; mkdir d; chown $owner f d; chmod 4750 f d; touch -d @1000.000000123 \
+         f d; cp -p f copy"
     ));
 
     for path in [mount.path("f"), mount.path("d")] {
         let set = |name, value: &[u8], flags| setxattr(&path, name, value, flags);
-        assert_eq!([set("user.a", b"1", XattrFlags::CREATE), set("user.b", b"2", XattrFlags::empty())], [Ok(()); 2]);
+        assert_eq!(
+            [set("user.a", b"1", XattrFlags::CREATE), set("user.b", b"2", XattrFlags::empty())],
+            [Ok(()); 2]
+        );
         assert_eq!(set("user.a", b"3", XattrFlags::CREATE), Err(Errno::EXIST));
         assert_eq!(set("user.c", &[0; 65_536], XattrFlags::empty()), Ok(()));
         assert_eq!(
             [set("user.d", &[0; 9000], XattrFlags::empty()), removexattr(&path, "user.c")],
             [Err(Errno::NOSPC), Ok(())]
         );
-        assert_eq!([removexattr(&path, "user.b"), removexattr(&path, "user.b")], [Ok(()), Err(Errno::NODATA)]);
+        assert_eq!(
+            [removexattr(&path, "user.b"), removexattr(&path, "user.b")],
+            [Ok(()), Err(Errno::NODATA)]
+        );
     }
 
     let other = mount.again(&[]);
@@ -55,7 +64,10 @@ pub fn attributes_are_stored() {
     for path in [other.path("f"), other.path("d")] {
         let mut names = [0_u8; 7];
         let mut value = [0_u8; 1];
-        assert_eq!((listxattr(&path, &mut names), getxattr(&path, "user.a", &mut value)), (Ok(7), Ok(1)));
+        assert_eq!(
+            (listxattr(&path, &mut names), getxattr(&path, "user.a", &mut value)),
+            (Ok(7), Ok(1))
+        );
         assert_eq!((&names, &value), (b"user.a\0", b"1"));
     }
 }
@@ -95,10 +107,13 @@ pub fn holes_take_no_space() {
     needs!();
     let mount = Mounted::shared();
 
-    mount.run("truncate -s 1T f; printf end >>f; printf x | dd of=small bs=1 seek=200000 status=none");
-    mount
-        .again(&[])
-        .run("is '1099511627779 1' stat -c '%s %b' f; is end tail -c 3 f; cmp -n 1000000 f /dev/zero; rm f");
+    mount.run(
+        "truncate -s 1T f; printf end >>f; printf x | dd of=small bs=1 seek=200000 status=none",
+    );
+    mount.again(&[]).run(
+        "is '1099511627779 1' stat -c '%s %b' f; is end tail -c 3 f; cmp -n 1000000 f /dev/zero; \
+         rm f",
+    );
     assert!(mount.stored("small") == [&[0; 200_000][..], b"x"].concat());
 }
 
@@ -111,7 +126,10 @@ pub fn what_is_not_supported_is_refused() {
         fails supported fallocate -z -l 100 f; fails 'too large' truncate -s 1P f; is $'f\ng' ls"#,
     );
 
-    assert_eq!(renameat_with(CWD, mount.path("f"), CWD, mount.path("g"), RenameFlags::WHITEOUT), Err(Errno::INVAL));
+    assert_eq!(
+        renameat_with(CWD, mount.path("f"), CWD, mount.path("g"), RenameFlags::WHITEOUT),
+        Err(Errno::INVAL)
+    );
     assert_eq!(setxattr(mount.path("f"), "other.a", b"", XattrFlags::empty()), Err(Errno::NOTSUP));
     mount.again(&["--read-only"]).run("cat f; fails Read-only touch f; fails Read-only rm f");
 }

@@ -23,7 +23,8 @@ pub fn every_open_sees_what_was_closed_before() {
             fs::read_dir(&reader.root).unwrap().for_each(drop);
         }
 
-        // Change the file in a different way each round: rewrite, append, edit in place, or rename over it.
+        // Change the file in a different way each round: rewrite, append, edit in place, or rename
+        // over it.
         match round % 4 {
             0 => {
                 fs::write(&path, &content).unwrap();

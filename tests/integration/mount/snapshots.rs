@@ -1,4 +1,5 @@
-//! Tests guarantees 200 to 202: taking and restoring snapshots of files that programs write through a mount.
+//! Tests guarantees 200 to 202: taking and restoring snapshots of files that programs write through
+//! a mount.
 
 use dfs_tests::cluster::Cluster;
 use dfs_tests::mount::{DESCRIBE, Mounted};
@@ -10,7 +11,8 @@ fn one_command_undoes_all_that_a_stolen_key_has_done() {
     needs!("setfacl", "getfacl");
     let mounted = Mounted::new(Cluster::start(1, 1), &[]);
 
-    // Build a tree and take a snapshot. Mallory then damages the tree, but cannot touch the snapshot. The administrator restores the snapshot, and undoes that restore for one file.
+    // Build a tree and take a snapshot. Mallory then damages the tree, but cannot touch the
+    // snapshot. The administrator restores the snapshot, and undoes that restore for one file.
     let script = r#"$DFS users add mallory --no-home --output $LOCAL/m.toml; $DFS grant $PREFIX --user mallory --allow all
         $DFS put - $PREFIX/piped <<<x; soon test -e piped; mkdir -p d/e moved/in kept empty; head -c 5000000 /dev/urandom > big; printf edit | dd of=big seek=9 bs=1 conv=notrunc
         for name in a d/b d/e/c moved/in/f kept/k pair; do echo $name > $name; done; ln pair d/link; ln -s a soft; truncate -s 9M holes
@@ -33,7 +35,8 @@ fn one_command_undoes_all_that_a_stolen_key_has_done() {
 fn users_help_themselves_from_the_snapshots_in_a_mount() {
     needs!("setfacl", "getfacl", "sqlite3", "flock");
 
-    // Read two snapshots, try to change one, copy files out of it, and delete it while it is in use.
+    // Read two snapshots, try to change one, copy files out of it, and delete it while it is in
+    // use.
     let script = r#"mkdir -p t/d t/empty; echo old > t/d/a; ln t/d/a t/b; ln -s d/a t/soft; setfacl -m u:77:r t/b; $DFS put - $PREFIX/t/implied/f <<<x
         head -c 5000000 /dev/urandom > t/big; sqlite3 t/db 'create table t(a); insert into t values (7)'; soon test -e t/implied/f; describe t > $LOCAL/before
         test ! -e t/.snapshots; $DFS snapshot create $PREFIX/t s; echo new > t/d/a; dd if=/dev/zero of=t/big bs=1M count=1 conv=notrunc; rm t/soft t/db
@@ -52,7 +55,10 @@ fn users_help_themselves_from_the_snapshots_in_a_mount() {
     mounted.run(&format!("{DESCRIBE}{script}"));
 
     // A snapshot can also be mounted on its own.
-    let snapshot_mount =
-        Mounted::start(Arc::clone(&mounted.cluster), format!("{}/t/.snapshots/later", mounted.prefix), &[]);
+    let snapshot_mount = Mounted::start(
+        Arc::clone(&mounted.cluster),
+        format!("{}/t/.snapshots/later", mounted.prefix),
+        &[],
+    );
     snapshot_mount.run("is new cat d/a; df .; fails Read-only touch x");
 }

@@ -10,14 +10,25 @@ fn a_copy_has_the_bytes_of_its_source_and_the_attributes_that_its_directives_sel
     let put = s3.put(source).header("x-amz-meta-color", "red").header("x-amz-tagging", "old=1");
     let etag = dfs_tests::s3::etag(put.body("123456789").send());
 
-    for (metadata, tags, color, tag) in [("COPY", "REPLACE", "red", "new"), ("REPLACE", "COPY", "blue", "old")] {
+    for (metadata, tags, color, tag) in
+        [("COPY", "REPLACE", "red", "new"), ("REPLACE", "COPY", "blue", "old")]
+    {
         let copy = s3.put(target).header("x-amz-copy-source", source);
-        let copy = copy.header("x-amz-metadata-directive", metadata).header("x-amz-tagging-directive", tags);
-        let response = copy.header("x-amz-meta-color", "blue").header("x-amz-tagging", "new=1").send().succeeds();
+        let copy = copy
+            .header("x-amz-metadata-directive", metadata)
+            .header("x-amz-tagging-directive", tags);
+        let response = copy
+            .header("x-amz-meta-color", "blue")
+            .header("x-amz-tagging", "new=1")
+            .send()
+            .succeeds();
         assert_eq!(response.value("ETag"), etag);
 
         let download = s3.get(target).send().succeeds();
-        assert_eq!((&*download.body, download.header("x-amz-meta-color")), (&b"123456789"[..], Some(color)));
+        assert_eq!(
+            (&*download.body, download.header("x-amz-meta-color")),
+            (&b"123456789"[..], Some(color))
+        );
         assert_eq!(s3.get(&format!("{target}?tagging")).send().succeeds().values("Key"), [tag]);
     }
 
@@ -26,7 +37,10 @@ fn a_copy_has_the_bytes_of_its_source_and_the_attributes_that_its_directives_sel
     copy_to_itself().send().fails(400, "InvalidRequest");
     copy_to_itself().header("x-amz-checksum-algorithm", "SHA256").send().succeeds();
     let download = s3.get(target).header("x-amz-checksum-mode", "ENABLED").send().succeeds();
-    assert_eq!(download.header("x-amz-checksum-sha256"), Some("FeKw08M4keuw8e9gnsQZQgwg4yDOlMZfvIwzEkSOsiU="));
+    assert_eq!(
+        download.header("x-amz-checksum-sha256"),
+        Some("FeKw08M4keuw8e9gnsQZQgwg4yDOlMZfvIwzEkSOsiU=")
+    );
     assert_eq!(download.body, b"123456789");
 }
 
@@ -43,16 +57,29 @@ fn a_copy_reads_the_version_that_it_names_and_follows_its_conditions() {
     let version = first.header("x-amz-version-id").unwrap();
     let etag = first.header("etag").unwrap();
     let marker = s3.delete(source).send().succeeds().header("x-amz-version-id").unwrap().to_owned();
-    assert_eq!(s3.get(source).send().fails(404, "NoSuchKey").header("x-amz-delete-marker"), Some("true"));
+    assert_eq!(
+        s3.get(source).send().fails(404, "NoSuchKey").header("x-amz-delete-marker"),
+        Some("true")
+    );
     s3.get(&format!("{source}?versionId={marker}")).send().fails(405, "MethodNotAllowed");
 
-    let copy = |version: &str| s3.put(target).header("x-amz-copy-source", format!("{source}?versionId={version}"));
+    let copy = |version: &str| {
+        s3.put(target).header("x-amz-copy-source", format!("{source}?versionId={version}"))
+    };
     s3.put(target).header("x-amz-copy-source", source).send().fails(404, "NoSuchKey");
     copy(&marker).send().fails(400, "InvalidRequest");
-    copy(version).header("x-amz-copy-source-if-match", "\"other\"").send().fails(412, "PreconditionFailed");
-    copy(version).header("x-amz-copy-source-if-none-match", etag).send().fails(412, "PreconditionFailed");
+    copy(version)
+        .header("x-amz-copy-source-if-match", "\"other\"")
+        .send()
+        .fails(412, "PreconditionFailed");
+    copy(version)
+        .header("x-amz-copy-source-if-none-match", etag)
+        .send()
+        .fails(412, "PreconditionFailed");
 
-    let create = || copy(version).header("x-amz-copy-source-if-match", etag).header("if-none-match", "*").send();
+    let create = || {
+        copy(version).header("x-amz-copy-source-if-match", etag).header("if-none-match", "*").send()
+    };
     assert_eq!(create().succeeds().header("x-amz-copy-source-version-id"), Some(version));
     create().fails(412, "PreconditionFailed");
     assert_eq!(s3.get(target).send().succeeds().body, b"first");

@@ -45,11 +45,18 @@ fn the_acl_of_a_bucket_gives_exactly_the_rights_that_it_names() {
     }
 
     guest.put(target).header("x-amz-acl", "public-read").send().fails(403, "AccessDenied");
-    s3.put(target).header("x-amz-grant-read-acp", "id=acl-guest").send().fails(501, "NotImplemented");
-    s3.put(target).header("x-amz-grant-read", "id=never-added").send().fails(400, "InvalidArgument");
+    s3.put(target)
+        .header("x-amz-grant-read-acp", "id=acl-guest")
+        .send()
+        .fails(501, "NotImplemented");
+    s3.put(target)
+        .header("x-amz-grant-read", "id=never-added")
+        .send()
+        .fails(400, "InvalidArgument");
     s3.put(target).send().fails(400, "MissingSecurityHeader");
 
-    // The ACL shows a grant made on the command line, and writing the ACL back does not widen that grant.
+    // The ACL shows a grant made on the command line, and writing the ACL back does not widen that
+    // grant.
     s3.cluster.run(&["grant", bucket, "--user", "acl-guest", "--allow", "list"]).succeeds();
     let acl = s3.get(target).send().succeeds();
     assert_eq!(acl.values("Permission"), ["DFS_LIST", "FULL_CONTROL"]);
@@ -79,7 +86,11 @@ fn the_acl_of_an_object_is_accepted_only_if_it_changes_nothing() {
         s3.put(&format!("/{bucket}?acl")).header("x-amz-acl", public_acl).send().succeeds();
         s3.cluster.run(&["grant", bucket, "--user", "acl-writer", "--allow", "write"]).succeeds();
         writer.put(object).header("x-amz-acl", "private").send().fails(400, refusal_code);
-        writer.post(&format!("{object}?uploads")).header("x-amz-acl", "private").send().fails(400, refusal_code);
+        writer
+            .post(&format!("{object}?uploads"))
+            .header("x-amz-acl", "private")
+            .send()
+            .fails(400, refusal_code);
         writer.put(object).header("x-amz-acl", public_acl).send().succeeds();
         s3.put(acl).body(private_acl.body.clone()).send().fails(400, refusal_code);
         s3.put(acl).header("x-amz-acl", public_acl).send().succeeds();
@@ -98,8 +109,11 @@ fn a_policy_gives_its_grants_until_it_is_replaced_and_leaves_other_grants_alone(
         let resource = format!("arn:aws:s3:::{bucket}{keys}");
         json!({ "Effect": "Allow", "Principal": { "AWS": principal }, "Action": actions, "Resource": resource })
     };
-    let set = |statements: Value| s3.put(target).body(json!({ "Statement": statements }).to_string()).send();
-    let is_public = || s3.get(&format!("/{bucket}?policyStatus")).send().succeeds().value("IsPublic");
+    let set = |statements: Value| {
+        s3.put(target).body(json!({ "Statement": statements }).to_string()).send()
+    };
+    let is_public =
+        || s3.get(&format!("/{bucket}?policyStatus")).send().succeeds().value("IsPublic");
 
     for directory in ["", "web/", "web-2/"] {
         s3.put(&format!("/{bucket}/{directory}key")).send().succeeds();
@@ -115,17 +129,31 @@ fn a_policy_gives_its_grants_until_it_is_replaced_and_leaves_other_grants_alone(
         allow(user, &["s3:PutObject", "s3:DeleteObject"], "/*"),
     ]);
     set(statements.clone()).succeeds();
-    assert_eq!(["", "web/", "web-2/"].map(|directory| rights(&anonymous, bucket, directory)), ["", "read", ""]);
-    assert_eq!((rights(&guest, bucket, ""), is_public()), ("list,write".to_owned(), "true".to_owned()));
+    assert_eq!(
+        ["", "web/", "web-2/"].map(|directory| rights(&anonymous, bucket, directory)),
+        ["", "read", ""]
+    );
+    assert_eq!(
+        (rights(&guest, bucket, ""), is_public()),
+        ("list,write".to_owned(), "true".to_owned())
+    );
     guest.delete(target).send().fails(403, "AccessDenied");
 
     // A refused policy changes nothing, although its first statement is supported.
     let mut deny = allow("*", &["s3:GetObject"], "/secret/*");
     deny["Effect"] = json!("Deny");
     assert!(
-        set(json!([allow("*", &["s3:GetObject"], "/*"), deny])).fails(501, "NotImplemented").text().contains("Deny")
+        set(json!([allow("*", &["s3:GetObject"], "/*"), deny]))
+            .fails(501, "NotImplemented")
+            .text()
+            .contains("Deny")
     );
-    assert!(set(allow(user, &["s3:PutObject"], "/*")).fails(501, "NotImplemented").text().contains("s3:DeleteObject"));
+    assert!(
+        set(allow(user, &["s3:PutObject"], "/*"))
+            .fails(501, "NotImplemented")
+            .text()
+            .contains("s3:DeleteObject")
+    );
     assert_eq!(s3.get(target).send().text(), json!({ "Statement": statements }).to_string());
     assert_eq!(rights(&anonymous, bucket, ""), "");
 

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 /// Returns the keys and the common prefixes of a page, in order.
 fn items(page: &Response) -> Vec<String> {
     let text = page.text();
-    let prefixes = text.split("<CommonPrefixes><Prefix>").skip(1).filter_map(|rest| rest.split('<').next());
+    let prefixes =
+        text.split("<CommonPrefixes><Prefix>").skip(1).filter_map(|rest| rest.split('<').next());
     let mut items: Vec<String> = prefixes.map(str::to_owned).chain(page.values("Key")).collect();
     items.sort();
     items
@@ -16,21 +17,32 @@ fn items(page: &Response) -> Vec<String> {
 fn pages_of_any_size_join_to_the_sorted_keys_for_any_prefix_and_delimiter() {
     let s3 = S3::shared();
     let bucket = &s3.bucket("in-pages");
-    // `-` and `.` sort before the slash, and `0` after it. So this is not the order of a walk through the directories.
+    // `-` and `.` sort before the slash, and `0` after it. So this is not the order of a walk
+    // through the directories.
     let keys = ["a-b", "a.b/c", "a/", "a/b-c", "a/b/c", "a/b/d", "a/c", "a0", "b/a/a", "ü"];
     for key in keys {
         s3.put(&format!("/{bucket}/{key}")).send().succeeds();
     }
 
-    for (prefix, delimiter) in
-        [("", ""), ("", "/"), ("a", "/"), ("a/", "/"), ("a/b", "/"), ("", "b"), ("a", "b/"), ("/", "")]
-    {
+    for (prefix, delimiter) in [
+        ("", ""),
+        ("", "/"),
+        ("a", "/"),
+        ("a/", "/"),
+        ("a/b", "/"),
+        ("", "b"),
+        ("a", "b/"),
+        ("/", ""),
+    ] {
         // A key with the delimiter after the prefix is listed as its common prefix.
         let shorten = |rest: &str| match rest.find(delimiter) {
-            Some(position) if !delimiter.is_empty() => format!("{prefix}{}{delimiter}", &rest[..position]),
+            Some(position) if !delimiter.is_empty() => {
+                format!("{prefix}{}{delimiter}", &rest[..position])
+            }
             _ => format!("{prefix}{rest}"),
         };
-        let expected: BTreeSet<String> = keys.iter().filter_map(|key| key.strip_prefix(prefix)).map(shorten).collect();
+        let expected: BTreeSet<String> =
+            keys.iter().filter_map(|key| key.strip_prefix(prefix)).map(shorten).collect();
 
         // Page through ListObjects, ListObjectsV2 and ListObjectVersions.
         for (version, parameter, element, page_size) in [
@@ -38,11 +50,13 @@ fn pages_of_any_size_join_to_the_sorted_keys_for_any_prefix_and_delimiter() {
             ("list-type=2&", "continuation-token", "NextContinuationToken", 2),
             ("versions&", "key-marker", "NextKeyMarker", 3),
         ] {
-            let query = format!("{version}prefix={prefix}&delimiter={delimiter}&max-keys={page_size}");
+            let query =
+                format!("{version}prefix={prefix}&delimiter={delimiter}&max-keys={page_size}");
             let mut all_items = Vec::new();
             let mut next_marker = Some(String::new());
             while let Some(marker) = next_marker {
-                let page = s3.get(&format!("/{bucket}?{query}&{parameter}={marker}")).send().succeeds();
+                let page =
+                    s3.get(&format!("/{bucket}?{query}&{parameter}={marker}")).send().succeeds();
                 next_marker = page.values(element).pop();
                 assert_eq!(page.value("IsTruncated"), next_marker.is_some().to_string(), "{query}");
                 assert!(items(&page).len() == page_size || next_marker.is_none(), "{query}");
@@ -70,7 +84,10 @@ fn a_key_that_xml_cannot_have_is_listed_only_with_an_encoding() {
     }
 
     let list = |query: &str| s3.get(&format!("/{bucket}?list-type=2&{query}")).send();
-    assert_eq!(list("encoding-type=url").succeeds().values("Key"), ["a%20b%2Bc/%3C%26%3E%0D", "bell%07"]);
+    assert_eq!(
+        list("encoding-type=url").succeeds().values("Key"),
+        ["a%20b%2Bc/%3C%26%3E%0D", "bell%07"]
+    );
     assert!(list("prefix=a").succeeds().text().contains("<Key>a b+c/&lt;&amp;&gt;&#13;</Key>"));
     assert!(!list("prefix=b").fails(400, "InvalidArgument").body.contains(&7));
 }
@@ -85,15 +102,21 @@ fn a_page_of_versions_can_end_between_two_versions_of_a_key() {
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     s3.put(&format!("/{bucket}?versioning")).body(versioning).send().succeeds();
 
-    let id = |response: Response| response.succeeds().header("x-amz-version-id").unwrap().to_owned();
+    let id =
+        |response: Response| response.succeeds().header("x-amz-version-id").unwrap().to_owned();
     let second = id(s3.put(a).send());
     let marker = id(s3.delete(a).send());
     let other = id(s3.put(b).send());
 
     let mut query = String::new();
-    for (version, is_latest) in [(&*marker, true), (&second, false), ("null", false), (&other, true)] {
+    for (version, is_latest) in
+        [(&*marker, true), (&second, false), ("null", false), (&other, true)]
+    {
         let page = s3.get(&format!("/{bucket}?versions&max-keys=1{query}")).send().succeeds();
-        assert_eq!(["VersionId", "IsLatest"].map(|name| page.value(name)), [version, &is_latest.to_string()]);
+        assert_eq!(
+            ["VersionId", "IsLatest"].map(|name| page.value(name)),
+            [version, &is_latest.to_string()]
+        );
         assert_eq!(page.text().contains("<DeleteMarker>"), version == marker);
 
         let key = page.values("NextKeyMarker").concat();

@@ -24,10 +24,13 @@ fn put_part(s3: &S3, upload: &str, number: u16, body: impl AsRef<[u8]>) -> Respo
 
 /// Completes an upload. `parts` has the number and the ETag of each part.
 fn complete(s3: &S3, upload: &str, parts: &[(u16, &str)], headers: &[(&str, &str)]) -> Response {
-    let part =
-        |(number, etag): &(u16, &str)| format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>");
-    let body =
-        format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", parts.iter().map(part).collect::<String>());
+    let part = |(number, etag): &(u16, &str)| {
+        format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")
+    };
+    let body = format!(
+        "<CompleteMultipartUpload>{}</CompleteMultipartUpload>",
+        parts.iter().map(part).collect::<String>()
+    );
 
     s3.post(upload).headers(headers).body(body).send()
 }
@@ -47,7 +50,10 @@ fn the_listed_parts_become_one_file_and_a_repetition_gets_the_same_result() {
 
     s3.get(object).send().fails(404, "NoSuchKey");
     let page = s3.get(&format!("{upload}&part-number-marker=3&max-parts=1")).send().succeeds();
-    assert_eq!(["PartNumber", "Size", "IsTruncated"].map(|name| page.value(name)), ["7", "7", "true"]);
+    assert_eq!(
+        ["PartNumber", "Size", "IsTruncated"].map(|name| page.value(name)),
+        ["7", "7", "true"]
+    );
 
     let parts = &[(3, first.as_str()), (7, last)];
     complete(&s3, upload, &[], &[]).fails(400, "MalformedXML");
@@ -58,17 +64,24 @@ fn the_listed_parts_become_one_file_and_a_repetition_gets_the_same_result() {
     complete(&s3, upload, parts, &[("if-match", "*")]).fails(404, "NoSuchKey");
 
     for _ in 0..2 {
-        assert_eq!(complete(&s3, upload, parts, &[("if-none-match", "*")]).succeeds().value("ETag"), ETAG);
+        assert_eq!(
+            complete(&s3, upload, parts, &[("if-none-match", "*")]).succeeds().value("ETag"),
+            ETAG
+        );
     }
     complete(&s3, upload, &parts[..1], &[]).fails(404, "NoSuchUpload");
 
     assert!(s3.cluster.get(&format!("{bucket}/key")) == [first_part(), LAST_PART.into()].concat());
     let second = s3.get(&format!("{object}?partNumber=2")).send();
     assert_eq!((second.status, &*second.body), (206, LAST_PART.as_bytes()));
-    let headers = ["x-amz-mp-parts-count", "x-amz-meta-color", "etag"].map(|name| second.header(name));
+    let headers =
+        ["x-amz-mp-parts-count", "x-amz-meta-color", "etag"].map(|name| second.header(name));
     assert_eq!(headers, ["2", "red", ETAG].map(Some));
     s3.get(&format!("{object}?partNumber=3")).send().fails(400, "InvalidPart");
-    let attributes = s3.get(&format!("{object}?attributes")).header("x-amz-object-attributes", "ObjectParts").send();
+    let attributes = s3
+        .get(&format!("{object}?attributes"))
+        .header("x-amz-object-attributes", "ObjectParts")
+        .send();
     assert_eq!(attributes.succeeds().values("Size"), ["5242880", "7"]);
 }
 
@@ -78,19 +91,30 @@ fn the_checksum_of_an_object_follows_from_those_of_its_parts() {
     let object = &format!("/{}/key", s3.bucket("checksums-of-parts"));
 
     for (kind, checksum) in [("COMPOSITE", "i3wNww==-2"), ("FULL_OBJECT", "UDdeww==")] {
-        let upload = &start(&s3, object, &[("x-amz-checksum-algorithm", "CRC32"), ("x-amz-checksum-type", kind)]);
+        let upload = &start(
+            &s3,
+            object,
+            &[("x-amz-checksum-algorithm", "CRC32"), ("x-amz-checksum-type", kind)],
+        );
         let first = etag(put_part(&s3, upload, 1, first_part()));
         let last = etag(put_part(&s3, upload, 2, LAST_PART));
         let parts = &[(1, first.as_str()), (2, &last)];
 
-        complete(&s3, upload, parts, &[("x-amz-checksum-crc32", "AAAAAA==")]).fails(400, "BadDigest");
+        complete(&s3, upload, parts, &[("x-amz-checksum-crc32", "AAAAAA==")])
+            .fails(400, "BadDigest");
         s3.get(upload).send().succeeds();
         for _ in 0..2 {
-            let completed = complete(&s3, upload, parts, &[("x-amz-checksum-crc32", checksum)]).succeeds();
-            assert_eq!(["ChecksumType", "ChecksumCRC32"].map(|name| completed.value(name)), [kind, checksum]);
+            let completed =
+                complete(&s3, upload, parts, &[("x-amz-checksum-crc32", checksum)]).succeeds();
+            assert_eq!(
+                ["ChecksumType", "ChecksumCRC32"].map(|name| completed.value(name)),
+                [kind, checksum]
+            );
         }
 
-        for (target, checksum) in [(object, checksum), (&format!("{object}?partNumber=2"), "b7Eb0Q==")] {
+        for (target, checksum) in
+            [(object, checksum), (&format!("{object}?partNumber=2"), "b7Eb0Q==")]
+        {
             let head = s3.head(target).header("x-amz-checksum-mode", "ENABLED").send();
             assert_eq!(head.header("x-amz-checksum-crc32"), Some(checksum));
         }
@@ -121,11 +145,16 @@ fn parts_are_copied_within_a_bucket_and_into_another() {
         let first = range("bytes=100-5500099").succeeds().value("ETag");
         let last = copy(upload, 2, small).send().succeeds().value("ETag");
         complete(&s3, upload, &[(1, &first), (2, &last)], &[]).succeeds();
-        assert!(s3.get(&object).send().succeeds().body == [&content[100..5_500_100], b"123456789"].concat());
+        assert!(
+            s3.get(&object).send().succeeds().body
+                == [&content[100..5_500_100], b"123456789"].concat()
+        );
     }
 
-    let upload = &start(&s3, &format!("/{source_bucket}/checked"), &[("x-amz-checksum-algorithm", "CRC32")]);
-    let part = copy(upload, 1, small).header("x-amz-copy-source-range", "bytes=2-4").send().succeeds();
+    let upload =
+        &start(&s3, &format!("/{source_bucket}/checked"), &[("x-amz-checksum-algorithm", "CRC32")]);
+    let part =
+        copy(upload, 1, small).header("x-amz-copy-source-range", "bytes=2-4").send().succeeds();
     assert_eq!(part.value("ChecksumCRC32"), "NPW1Dw==");
 }
 
@@ -141,7 +170,8 @@ fn a_copied_range_needs_only_its_own_size_of_a_quota() {
 
     let upload = &start(&s3, object, &[]);
     let copy = s3.put(&format!("{upload}&partNumber=1")).header("x-amz-copy-source", source);
-    let part = copy.header("x-amz-copy-source-range", "bytes=10-19").send().succeeds().value("ETag");
+    let part =
+        copy.header("x-amz-copy-source-range", "bytes=10-19").send().succeeds().value("ETag");
     complete(&s3, upload, &[(1, &part)], &[]).succeeds();
     assert_eq!(s3.get(object).send().succeeds().body, content[10..20]);
 
@@ -158,14 +188,20 @@ fn open_uploads_are_listed_in_pages_until_they_are_aborted() {
     let list = |query: &str| s3.get(&format!("/{bucket}?uploads{query}")).send().succeeds();
     assert_eq!(list("").values("UploadId"), ids);
     let first = list("&max-uploads=1");
-    assert_eq!(["NextKeyMarker", "NextUploadIdMarker"].map(|name| first.value(name)), ["a", ids[0]]);
+    assert_eq!(
+        ["NextKeyMarker", "NextUploadIdMarker"].map(|name| first.value(name)),
+        ["a", ids[0]]
+    );
     let rest = list(&format!("&key-marker=a&upload-id-marker={}&delimiter=/", ids[0]));
     assert_eq!(rest.values("UploadId"), [ids[1]]);
     assert!(rest.values("Prefix").contains(&"b/".to_owned()));
 
     let part = etag(put_part(&s3, &uploads[0], 1, "x"));
     let long_ago = "Sat, 01 Jan 2000 00:00:00 GMT";
-    s3.delete(&uploads[0]).header("x-amz-if-match-initiated-time", long_ago).send().fails(412, "PreconditionFailed");
+    s3.delete(&uploads[0])
+        .header("x-amz-if-match-initiated-time", long_ago)
+        .send()
+        .fails(412, "PreconditionFailed");
     s3.delete(&uploads[0]).send().succeeds();
     assert_eq!(list("").values("UploadId"), ids[1..]);
     put_part(&s3, &uploads[0], 2, "x").fails(404, "NoSuchUpload");

@@ -16,7 +16,10 @@ fn an_object_is_a_file_and_an_edit_by_another_interface_changes_its_etag() {
     let name = &format!("{bucket}/a/log");
     let object = &format!("/{bucket}/a/log");
 
-    let put = s3.put(object).header("x-amz-checksum-crc32", CRC32_OF_DIGITS).header("x-amz-meta-color", "red");
+    let put = s3
+        .put(object)
+        .header("x-amz-checksum-crc32", CRC32_OF_DIGITS)
+        .header("x-amz-meta-color", "red");
     assert_eq!(etag(put.body(DIGITS).send()), ETAG_OF_DIGITS);
     assert_eq!(s3.cluster.get(name), DIGITS.as_bytes());
     let get = || s3.get(object).header("x-amz-checksum-mode", "ENABLED").send().succeeds();
@@ -25,11 +28,15 @@ fn an_object_is_a_file_and_an_edit_by_another_interface_changes_its_etag() {
     let scratch = s3.cluster.scratch();
     let suffix_file = scratch.path().join("more");
     std::fs::write(&suffix_file, "0").unwrap();
-    let append = || s3.cluster.run(&["append", "-n", name, "-f", suffix_file.to_str().unwrap()]).succeeds();
+    let append =
+        || s3.cluster.run(&["append", "-n", name, "-f", suffix_file.to_str().unwrap()]).succeeds();
     append();
     let response = get();
     assert_eq!(response.body, b"1234567890");
-    assert_eq!((response.header("x-amz-checksum-crc32"), response.header("x-amz-meta-color")), (None, Some("red")));
+    assert_eq!(
+        (response.header("x-amz-checksum-crc32"), response.header("x-amz-meta-color")),
+        (None, Some("red"))
+    );
 
     let edited_etag = etag(response);
     assert!(edited_etag.ends_with("-0\""), "{edited_etag}");
@@ -43,7 +50,10 @@ fn an_object_is_a_file_and_an_edit_by_another_interface_changes_its_etag() {
     s3.put(&format!("/{bucket}/out")).body(&large).send().succeeds();
     assert!(s3.cluster.get(&format!("{bucket}/out")) == large);
     s3.delete(object).send().succeeds();
-    assert_eq!(s3.cluster.names(&format!("{bucket}/")), [format!("{bucket}/in"), format!("{bucket}/out")]);
+    assert_eq!(
+        s3.cluster.names(&format!("{bucket}/")),
+        [format!("{bucket}/in"), format!("{bucket}/out")]
+    );
 }
 
 #[test]
@@ -62,25 +72,38 @@ fn an_object_keeps_its_headers_and_metadata_until_it_is_replaced() {
 
     s3.put(object).headers(&headers).body(DIGITS).send().succeeds();
     for response in [s3.get(object), s3.head(object)].map(|request| request.send().succeeds()) {
-        assert_eq!(headers.map(|(name, _)| response.header(name)), headers.map(|(_, value)| Some(value)));
+        assert_eq!(
+            headers.map(|(name, _)| response.header(name)),
+            headers.map(|(_, value)| Some(value))
+        );
         assert_eq!(response.header("content-length"), Some("9"));
     }
 
     let override_target = &format!("{object}?response-content-type=text/html");
-    assert_eq!(s3.head(override_target).send().succeeds().header("content-type"), Some("text/html"));
+    assert_eq!(
+        s3.head(override_target).send().succeeds().header("content-type"),
+        Some("text/html")
+    );
     s3.anonymous().get(override_target).send().fails(400, "InvalidRequest");
-    s3.put(object).header("x-amz-meta-long", "x".repeat(2048)).send().fails(400, "MetadataTooLarge");
+    s3.put(object)
+        .header("x-amz-meta-long", "x".repeat(2048))
+        .send()
+        .fails(400, "MetadataTooLarge");
 
     s3.put(object).header("x-amz-checksum-crc32", CRC32_OF_DIGITS).body(DIGITS).send().succeeds();
     let response = s3.head(object).send().succeeds();
     let remaining_headers = headers.iter().filter_map(|(name, _)| response.header(name));
     assert_eq!(remaining_headers.collect::<Vec<_>>(), ["application/octet-stream"]);
 
-    let attributes =
-        s3.get(&format!("{object}?attributes")).header("x-amz-object-attributes", "ETag,Checksum,ObjectSize");
+    let attributes = s3
+        .get(&format!("{object}?attributes"))
+        .header("x-amz-object-attributes", "ETag,Checksum,ObjectSize");
     let attributes = attributes.send().succeeds();
     let expected = [ETAG_OF_DIGITS.trim_matches('"'), CRC32_OF_DIGITS, "9"];
-    assert_eq!(["ETag", "ChecksumCRC32", "ObjectSize"].map(|name| attributes.value(name)), expected);
+    assert_eq!(
+        ["ETag", "ChecksumCRC32", "ObjectSize"].map(|name| attributes.value(name)),
+        expected
+    );
 }
 
 #[test]
@@ -89,14 +112,24 @@ fn a_read_follows_its_range_and_its_conditions() {
     let object = &format!("/{}/key", s3.bucket("ranged-reads"));
     s3.put(object).header("x-amz-checksum-crc32", CRC32_OF_DIGITS).body(DIGITS).send().succeeds();
 
-    let get_range = |range| s3.get(object).header("range", range).header("x-amz-checksum-mode", "ENABLED");
-    for (range, text, span) in [("bytes=2-4", "345", "2-4"), ("bytes=7-99", "89", "7-8"), ("bytes=-1", "9", "8-8")] {
+    let get_range =
+        |range| s3.get(object).header("range", range).header("x-amz-checksum-mode", "ENABLED");
+    for (range, text, span) in
+        [("bytes=2-4", "345", "2-4"), ("bytes=7-99", "89", "7-8"), ("bytes=-1", "9", "8-8")]
+    {
         let response = get_range(range).send();
         assert_eq!((response.status, &*response.body), (206, text.as_bytes()));
         assert_eq!(response.header("content-range"), Some(&*format!("bytes {span}/9")));
-        assert_eq!(response.header("x-amz-checksum-crc32"), None, "it is not the checksum of these bytes");
+        assert_eq!(
+            response.header("x-amz-checksum-crc32"),
+            None,
+            "it is not the checksum of these bytes"
+        );
     }
-    assert_eq!(get_range("bytes=9-").send().fails(416, "InvalidRange").header("content-range"), Some("bytes */9"));
+    assert_eq!(
+        get_range("bytes=9-").send().fails(416, "InvalidRange").header("content-range"),
+        Some("bytes */9")
+    );
 
     let resume_status = |etag| get_range("bytes=1-").header("if-range", etag).send().status;
     assert_eq!([ETAG_OF_DIGITS, "\"other\""].map(resume_status), [206, 200]);
@@ -142,7 +175,11 @@ fn a_write_or_a_deletion_whose_condition_fails_changes_nothing() {
     }
 
     let new_etag = etag(s3.put(object).header("if-match", ETAG_OF_DIGITS).body("new").send());
-    s3.delete(object).header("if-match", &new_etag).header("x-amz-if-match-size", "3").send().succeeds();
+    s3.delete(object)
+        .header("if-match", &new_etag)
+        .header("x-amz-if-match-size", "3")
+        .send()
+        .succeeds();
     s3.get(object).send().fails(404, "NoSuchKey");
 }
 
@@ -200,8 +237,14 @@ fn a_protection_that_is_not_built_is_refused_and_stores_nothing() {
         }
     }
 
-    s3.post(&format!("{object}?uploads")).header("if-none-match", "*").send().fails(501, "NotImplemented");
-    s3.get(source).header("x-amz-server-side-encryption-customer-key", "key").send().fails(501, "NotImplemented");
+    s3.post(&format!("{object}?uploads"))
+        .header("if-none-match", "*")
+        .send()
+        .fails(501, "NotImplemented");
+    s3.get(source)
+        .header("x-amz-server-side-encryption-customer-key", "key")
+        .send()
+        .fails(501, "NotImplemented");
     assert_eq!(s3.get(&format!("/{bucket}")).send().succeeds().values("Key"), ["source"]);
     assert!(s3.get(&format!("/{bucket}?uploads")).send().succeeds().values("Key").is_empty());
 }
@@ -212,7 +255,8 @@ fn tags_change_without_changing_the_object() {
     let object = &format!("/{}/key", s3.bucket("with-tags"));
     let tagging = &format!("{object}?tagging");
     let set = |keys: &[String]| {
-        let tags: String = keys.iter().map(|key| format!("<Tag><Key>{key}</Key><Value>v</Value></Tag>")).collect();
+        let tags: String =
+            keys.iter().map(|key| format!("<Tag><Key>{key}</Key><Value>v</Value></Tag>")).collect();
         s3.put(tagging).body(format!("<Tagging><TagSet>{tags}</TagSet></Tagging>")).send()
     };
     let tags = || ["Key", "Value"].map(|name| s3.get(tagging).send().succeeds().values(name));
@@ -243,18 +287,25 @@ fn a_deletion_of_many_keys_has_a_result_for_each() {
         s3.put(&format!("/{bucket}/{key}")).send().succeeds();
     }
 
-    let delete =
-        |objects: &str| s3.post(&format!("/{bucket}?delete")).body(format!("<Delete>{objects}</Delete>")).send();
+    let delete = |objects: &str| {
+        s3.post(&format!("/{bucket}?delete")).body(format!("<Delete>{objects}</Delete>")).send()
+    };
     let absent_objects = |count| "<Object><Key>absent</Key></Object>".repeat(count);
     delete(&absent_objects(1001)).fails(400, "MalformedXML");
 
-    let failing_objects = "<Object><Key>a//b</Key></Object><Object><Key>kept</Key><Size>1</Size></Object>";
+    let failing_objects =
+        "<Object><Key>a//b</Key></Object><Object><Key>kept</Key><Size>1</Size></Object>";
     // The list is so long that the first and the last key are deleted in different log entries.
-    let objects =
-        format!("<Object><Key>a</Key></Object>{failing_objects}{}<Object><Key>z</Key></Object>", absent_objects(996));
+    let objects = format!(
+        "<Object><Key>a</Key></Object>{failing_objects}{}<Object><Key>z</Key></Object>",
+        absent_objects(996)
+    );
     let result = delete(&objects).succeeds();
     assert_eq!(result.values("Key").len(), 1000);
     assert_eq!(result.values("Code"), ["InvalidArgument", "PreconditionFailed"]);
-    assert_eq!(delete(&format!("{objects}<Quiet>true</Quiet>")).succeeds().values("Key"), ["a//b", "kept"]);
+    assert_eq!(
+        delete(&format!("{objects}<Quiet>true</Quiet>")).succeeds().values("Key"),
+        ["a//b", "kept"]
+    );
     assert_eq!(s3.get(&format!("/{bucket}")).send().succeeds().values("Key"), ["kept"]);
 }

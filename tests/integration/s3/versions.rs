@@ -7,14 +7,16 @@ const FARTHER: &str = "2101-01-01T00:00:00.000Z";
 const BYPASS: &str = "x-amz-bypass-governance-retention";
 
 fn set_versioning(s3: &S3, bucket: &str, status: &str) -> Response {
-    let body = format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
+    let body =
+        format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
     s3.put(&format!("/{bucket}?versioning")).body(body).send()
 }
 
 fn set_default_retention(s3: &S3, bucket: &str, retention: &str) -> Response {
     let body = format!(
-        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>\
-         <Rule><DefaultRetention>{retention}</DefaultRetention></Rule></ObjectLockConfiguration>"
+        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</\
+         ObjectLockEnabled><Rule><DefaultRetention>{retention}</DefaultRetention></Rule></\
+         ObjectLockConfiguration>"
     );
     s3.put(&format!("/{bucket}?object-lock")).body(body).send()
 }
@@ -25,17 +27,24 @@ fn retention(mode: &str, until: &str) -> String {
 
 /// Returns the path and query of the version that a request to `object` created or read.
 fn version(object: &str, response: Response) -> String {
-    format!("{object}?versionId={}", response.succeeds().header("x-amz-version-id").expect("a version id"))
+    format!(
+        "{object}?versionId={}",
+        response.succeeds().header("x-amz-version-id").expect("a version id")
+    )
 }
 
 /// Returns the content of each version of a bucket's only key, latest first.
 fn history(s3: &S3, bucket: &str) -> Vec<String> {
     let listing = s3.get(&format!("/{bucket}?versions")).send().succeeds();
     let versions = listing.values("Key").into_iter().zip(listing.values("VersionId"));
-    let responses = versions.map(|(key, id)| s3.get(&format!("/{bucket}/{key}?versionId={id}")).send());
+    let responses =
+        versions.map(|(key, id)| s3.get(&format!("/{bucket}/{key}?versionId={id}")).send());
 
     // Skip the delete markers, for which a GET returns 405.
-    responses.filter(|response| response.status != 405).map(|response| response.succeeds().text()).collect()
+    responses
+        .filter(|response| response.status != 405)
+        .map(|response| response.succeeds().text())
+        .collect()
 }
 
 #[test]
@@ -98,18 +107,24 @@ fn object_lock_needs_versioning_and_its_default_applies_to_every_interface() {
     let object = &format!("/{bucket}/key");
     let one_day = "<Days>1</Days><Mode>GOVERNANCE</Mode>";
 
-    s3.get(&format!("/{bucket}?object-lock")).send().fails(404, "ObjectLockConfigurationNotFoundError");
+    s3.get(&format!("/{bucket}?object-lock"))
+        .send()
+        .fails(404, "ObjectLockConfigurationNotFoundError");
     s3.put(object).header("x-amz-object-lock-legal-hold", "ON").send().fails(400, "InvalidRequest");
     set_default_retention(&s3, bucket, one_day).fails(409, "InvalidBucketState");
 
     set_versioning(&s3, bucket, "Enabled").succeeds();
-    set_default_retention(&s3, bucket, "<Days>0</Days><Mode>GOVERNANCE</Mode>").fails(400, "InvalidRetentionPeriod");
+    set_default_retention(&s3, bucket, "<Days>0</Days><Mode>GOVERNANCE</Mode>")
+        .fails(400, "InvalidRetentionPeriod");
     set_default_retention(&s3, bucket, one_day).succeeds();
     assert!(s3.get(&format!("/{bucket}?object-lock")).send().text().contains(one_day));
     set_versioning(&s3, bucket, "Suspended").fails(409, "InvalidBucketState");
 
     s3.cluster.put(&format!("{bucket}/key"), b"text");
-    assert_eq!(s3.get(&format!("{object}?retention")).send().succeeds().value("Mode"), "GOVERNANCE");
+    assert_eq!(
+        s3.get(&format!("{object}?retention")).send().succeeds().value("Mode"),
+        "GOVERNANCE"
+    );
     s3.delete(&version(object, s3.head(object).send())).send().fails(403, "AccessDenied");
 }
 
@@ -119,7 +134,9 @@ fn only_a_manager_ends_a_governance_retention_or_a_legal_hold() {
     let writer = s3.new_user("lock-writer");
     let object = "/governed/key";
     s3.put("/governed").header("x-amz-bucket-object-lock-enabled", "true").send().succeeds();
-    s3.cluster.run(&["grant", "governed", "--user", "lock-writer", "--allow", "list,read,write"]).succeeds();
+    s3.cluster
+        .run(&["grant", "governed", "--user", "lock-writer", "--allow", "list,read,write"])
+        .succeeds();
     let version_target = &version(object, writer.put(object).body("text").send());
     let retention_target = &format!("{version_target}&retention");
     let hold_target = &format!("{version_target}&legal-hold");
@@ -142,7 +159,11 @@ fn only_a_manager_ends_a_governance_retention_or_a_legal_hold() {
         .fails(403, "AccessDenied");
     s3.delete(version_target).send().fails(403, "AccessDenied");
     s3.put(retention_target).body(retention("GOVERNANCE", FAR)).send().fails(403, "AccessDenied");
-    s3.put(retention_target).header(BYPASS, "true").body(retention("GOVERNANCE", FAR)).send().succeeds();
+    s3.put(retention_target)
+        .header(BYPASS, "true")
+        .body(retention("GOVERNANCE", FAR))
+        .send()
+        .succeeds();
     assert_eq!(s3.get(retention_target).send().value("RetainUntilDate"), FAR);
 
     let hold = |status: &str| format!("<LegalHold><Status>{status}</Status></LegalHold>");
@@ -162,11 +183,15 @@ fn neither_the_owner_nor_an_administrator_gets_around_a_compliance_retention() {
     let name = "compliant/a/key";
     s3.put("/compliant").header("x-amz-bucket-object-lock-enabled", "true").send().succeeds();
     let put = s3.put(object).header("x-amz-object-lock-mode", "COMPLIANCE");
-    let version_target =
-        &version(object, put.header("x-amz-object-lock-retain-until-date", FARTHER).body("backup").send());
+    let version_target = &version(
+        object,
+        put.header("x-amz-object-lock-retain-until-date", FARTHER).body("backup").send(),
+    );
 
     s3.delete(version_target).header(BYPASS, "true").send().fails(403, "AccessDenied");
-    for weaker in [retention("COMPLIANCE", FAR), retention("GOVERNANCE", FARTHER), "<Retention/>".to_owned()] {
+    for weaker in
+        [retention("COMPLIANCE", FAR), retention("GOVERNANCE", FARTHER), "<Retention/>".to_owned()]
+    {
         s3.put(&format!("{version_target}&retention"))
             .header(BYPASS, "true")
             .body(weaker)
@@ -174,7 +199,8 @@ fn neither_the_owner_nor_an_administrator_gets_around_a_compliance_retention() {
             .fails(403, "AccessDenied");
     }
 
-    // Run commands as the administrator. Some of them succeed, but none may harm the locked version.
+    // Run commands as the administrator. Some of them succeed, but none may harm the locked
+    // version.
     let copies = || s3.cluster.json(&["stat", "--name", name])["replication"].as_u64();
     let copies_before = copies();
     let scratch = s3.cluster.scratch();
@@ -205,7 +231,9 @@ fn neither_the_owner_nor_an_administrator_gets_around_a_compliance_retention() {
     }
 
     assert_eq!(attempt("delete compliant/a/key"), 0);
-    for line in ["purge compliant/a/key --yes", "delete -r compliant --yes", "purge -r compliant --yes"] {
+    for line in
+        ["purge compliant/a/key --yes", "delete -r compliant --yes", "purge -r compliant --yes"]
+    {
         attempt(line);
     }
     s3.delete(version_target).header(BYPASS, "true").send().fails(403, "AccessDenied");

@@ -28,9 +28,11 @@ impl GatewayProcess {
         let mut command = executable();
         command.args(["node", "gateway", "--config"]).arg(s3.cluster.settings_file("gateway-1"));
         command.args(["--listen", &address, "--metrics-listen", &metrics_address]).args(options);
-        let child = command.stderr(File::create(directory.path().join("log")).unwrap()).spawn().ok();
+        let child =
+            command.stderr(File::create(directory.path().join("log")).unwrap()).spawn().ok();
 
-        let gateway = GatewayProcess { s3: S3 { address, ..s3.clone() }, metrics_address, child, directory };
+        let gateway =
+            GatewayProcess { s3: S3 { address, ..s3.clone() }, metrics_address, child, directory };
         wait_within(TIMEOUT, "the gateway serves", || gateway.log().contains("serving S3"));
         gateway
     }
@@ -46,16 +48,24 @@ impl GatewayProcess {
 
     /// Returns the peak resident memory of the process, in MiB.
     pub fn peak_memory_mib(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.as_ref().unwrap().id())).unwrap();
-        let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")).unwrap();
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", self.child.as_ref().unwrap().id()))
+                .unwrap();
+        let kib = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"))
+            .unwrap();
         kib.trim().parse::<u64>().unwrap() / 1024
     }
 
     /// Returns the CPU time that the process has used, in ticks of 10 ms.
     pub fn cpu_ticks(&self) -> u64 {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.as_ref().unwrap().id())).unwrap();
+        let stat =
+            std::fs::read_to_string(format!("/proc/{}/stat", self.child.as_ref().unwrap().id()))
+                .unwrap();
 
-        // Add `utime` and `stime`, the 12th and 13th fields after the program's name. See proc_pid_stat(5).
+        // Add `utime` and `stime`, the 12th and 13th fields after the program's name. See
+        // proc_pid_stat(5).
         let fields = stat.rsplit(") ").next().unwrap().split(' ');
         fields.skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
     }
@@ -73,7 +83,9 @@ impl GatewayProcess {
     /// Sends SIGTERM, and waits until the gateway refuses connections.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
-        wait_within(TIMEOUT, "the gateway stops listening", || TcpStream::connect(&self.s3.address).is_err());
+        wait_within(TIMEOUT, "the gateway stops listening", || {
+            TcpStream::connect(&self.s3.address).is_err()
+        });
     }
 
     /// Waits until the process exits, and returns its exit code.

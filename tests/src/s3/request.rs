@@ -27,14 +27,19 @@ pub struct Request {
 /// The request line and the headers of a request, to which more headers can be appended.
 pub struct SignedHead {
     pub bytes: Vec<u8>,
-    /// The request's signature, which also seeds the signatures of chunks. Empty if it is anonymous.
+    /// The request's signature, which also seeds the signatures of chunks. Empty if it is
+    /// anonymous.
     pub signature: String,
 }
 
 /// Percent-encodes all bytes except unreserved characters and `exceptions`.
 fn encode(text: &str, exceptions: &[u8]) -> String {
-    let is_kept = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || exceptions.contains(&byte);
-    text.bytes().map(|byte| if is_kept(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }).collect()
+    let is_kept = |byte: u8| {
+        byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || exceptions.contains(&byte)
+    };
+    text.bytes()
+        .map(|byte| if is_kept(byte) { char::from(byte).into() } else { format!("%{byte:02X}") })
+        .collect()
 }
 
 impl Request {
@@ -111,10 +116,20 @@ impl Request {
     /// Builds the canonical request of Signature Version 4, and signs it.
     fn signature(&self, signer: &Signer, payload_hash: &str) -> String {
         let collapse_spaces = |value: &str| value.split_whitespace().collect::<Vec<_>>().join(" ");
-        let headers: String =
-            self.headers.iter().map(|(name, value)| format!("{name}:{}\n", collapse_spaces(value))).collect();
+        let headers: String = self
+            .headers
+            .iter()
+            .map(|(name, value)| format!("{name}:{}\n", collapse_spaces(value)))
+            .collect();
 
-        let lines = [&self.method, &self.path, &self.query_text(), &headers, &self.signed_names(), payload_hash];
+        let lines = [
+            &self.method,
+            &self.path,
+            &self.query_text(),
+            &headers,
+            &self.signed_names(),
+            payload_hash,
+        ];
         signer.sign("", &sha256(lines.join("\n")))
     }
 
@@ -138,7 +153,10 @@ impl Request {
         let request = self.header(PAYLOAD, &payload).header("x-amz-date", &signer.date);
         let names = request.signed_names();
         let signature = request.signature(&signer, &payload);
-        let fields = format!("Credential={}, SignedHeaders={names}, Signature={signature}", signer.credential());
+        let fields = format!(
+            "Credential={}, SignedHeaders={names}, Signature={signature}",
+            signer.credential()
+        );
         (request.header("authorization", format!("AWS4-HMAC-SHA256 {fields}")), signature)
     }
 
@@ -149,16 +167,21 @@ impl Request {
         let query = request.query_text();
         let separator = if query.is_empty() { "" } else { "?" };
         let line = format!("{} {}{separator}{query} HTTP/1.1\r\n", request.method, request.path);
-        let headers: String = request.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let headers: String =
+            request.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
 
-        SignedHead { bytes: [line.as_bytes(), headers.as_bytes(), &request.unsigned].concat(), signature }
+        SignedHead {
+            bytes: [line.as_bytes(), headers.as_bytes(), &request.unsigned].concat(),
+            signature,
+        }
     }
 
     /// Returns the whole request as it is sent.
     pub fn bytes(self) -> Vec<u8> {
         let body = self.body.clone();
         let has_length = self.headers.contains_key("content-length");
-        let length = if has_length { String::new() } else { format!("content-length: {}\r\n", body.len()) };
+        let length =
+            if has_length { String::new() } else { format!("content-length: {}\r\n", body.len()) };
         [&self.open_head().bytes, length.as_bytes(), b"\r\n", &body].concat()
     }
 

@@ -21,9 +21,15 @@ impl Connection {
     }
 
     /// Opens a connection, and wraps its socket in another layer such as TLS.
-    pub fn wrapped(address: &str, wrap: impl FnOnce(TcpStream) -> Box<dyn Transport>) -> Connection {
+    pub fn wrapped(
+        address: &str,
+        wrap: impl FnOnce(TcpStream) -> Box<dyn Transport>,
+    ) -> Connection {
         let socket = TcpStream::connect(address).expect("the gateway listens");
-        socket.set_read_timeout(Some(2 * TIMEOUT)).and(socket.set_write_timeout(Some(2 * TIMEOUT))).unwrap();
+        socket
+            .set_read_timeout(Some(2 * TIMEOUT))
+            .and(socket.set_write_timeout(Some(2 * TIMEOUT)))
+            .unwrap();
         Connection { stream: BufReader::new(wrap(socket.try_clone().unwrap())), socket }
     }
 
@@ -48,13 +54,18 @@ impl Connection {
 
     fn line(&mut self) -> String {
         let mut line = Vec::new();
-        assert_ne!(self.stream.read_until(b'\n', &mut line).expect("a response"), 0, "the connection has ended");
+        assert_ne!(
+            self.stream.read_until(b'\n', &mut line).expect("a response"),
+            0,
+            "the connection has ended"
+        );
         String::from_utf8_lossy(&line).trim_end().to_owned()
     }
 
     /// Reads the status and the headers of the next response.
     pub fn response_head(&mut self) -> Response {
-        let status = self.line().split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
+        let status =
+            self.line().split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
 
         let mut headers = Vec::new();
         loop {
@@ -111,7 +122,10 @@ impl Response {
     }
 
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+        self.headers
+            .iter()
+            .find(|(key, _)| key.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.as_str())
     }
 
     /// Panics unless the status is a success.
@@ -147,11 +161,17 @@ impl Response {
     /// Returns the text of the first XML element with this name.
     #[track_caller]
     pub fn value(&self, name: &str) -> String {
-        let Some(value) = self.values(name).into_iter().next() else { panic!("no {name} in {}", self.text()) };
+        let Some(value) = self.values(name).into_iter().next() else {
+            panic!("no {name} in {}", self.text())
+        };
         value
     }
 }
 
 fn unescape_xml(text: &str) -> String {
-    text.replace("&quot;", "\"").replace("&apos;", "'").replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&")
+    text.replace("&quot;", "\"")
+        .replace("&apos;", "'")
+        .replace("&lt;", "<")
+        .replace("&gt;", ">")
+        .replace("&amp;", "&")
 }

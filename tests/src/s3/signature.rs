@@ -30,7 +30,12 @@ pub fn sha256(bytes: impl AsRef<[u8]>) -> String {
 }
 
 fn hmac(key: &[u8], text: &str) -> Vec<u8> {
-    Hmac::<Sha256>::new_from_slice(key).expect("any length").chain_update(text).finalize().into_bytes().to_vec()
+    Hmac::<Sha256>::new_from_slice(key)
+        .expect("any length")
+        .chain_update(text)
+        .finalize()
+        .into_bytes()
+        .to_vec()
 }
 
 impl Signer {
@@ -59,8 +64,13 @@ impl Signer {
         hex(&hmac(&signing_key, text))
     }
 
-    /// Signs the digests of a request (`kind` is empty), of a chunk (`-PAYLOAD`) or of trailers (`-TRAILER`).
+    /// Signs the digests of a request (`kind` is empty), of a chunk (`-PAYLOAD`) or of trailers
+    /// (`-TRAILER`).
     pub fn sign(&self, kind: &str, digests: &str) -> String {
-        self.sign_text(&format!("AWS4-HMAC-SHA256{kind}\n{}\n{}\n{digests}", self.date, self.scope()))
+        self.sign_text(&format!(
+            "AWS4-HMAC-SHA256{kind}\n{}\n{}\n{digests}",
+            self.date,
+            self.scope()
+        ))
     }
 }

@@ -26,7 +26,10 @@ impl Site {
     /// Creates an access key for `alice`, and returns its id.
     pub fn access_key(&self, caller: &str) -> String {
         let output = self.as_user(caller, "s3 key create --user alice --json").succeeds().stdout;
-        serde_json::from_str::<Value>(&output).unwrap()["access_key_id"].as_str().unwrap().to_owned()
+        serde_json::from_str::<Value>(&output).unwrap()["access_key_id"]
+            .as_str()
+            .unwrap()
+            .to_owned()
     }
 
     /// Returns the lines of `certs list --json`.
@@ -35,10 +38,13 @@ impl Site {
         output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    /// Waits until the storage node in the directory `disk` has saved a revocation list with this text.
+    /// Waits until the storage node in the directory `disk` has saved a revocation list with this
+    /// text.
     pub fn until_saved(&self, disk: &str, text: &str) {
         let has_text = |list: Vec<u8>| list.windows(text.len()).any(|part| part == text.as_bytes());
-        wait_until("the list is saved", || fs::read(self.path(disk).join("revocations")).is_ok_and(has_text));
+        wait_until("the list is saved", || {
+            fs::read(self.path(disk).join("revocations")).is_ok_and(has_text)
+        });
     }
 
     /// Deletes the metadata of machine 1, and recovers it from the backup `saved`.
@@ -47,6 +53,10 @@ impl Site {
     pub fn recover(&self) {
         self.stop(1);
         fs::remove_dir_all(self.path("m1/metadata-1")).unwrap();
-        self.run(1, "meta recover --from saved --recovery-key recovery.key --client-file rescuer.toml").succeeds();
+        self.run(
+            1,
+            "meta recover --from saved --recovery-key recovery.key --client-file rescuer.toml",
+        )
+        .succeeds();
     }
 }

@@ -21,7 +21,11 @@ pub fn read_json(path: &Path) -> Value {
 impl Site {
     pub fn tar(&self, archive: &Path, arguments: &str) {
         let mut command = Command::new("tar");
-        command.arg("--file").arg(archive).args(arguments.split_whitespace()).current_dir(self.path(""));
+        command
+            .arg("--file")
+            .arg(archive)
+            .args(arguments.split_whitespace())
+            .current_dir(self.path(""));
         CommandResult::run(command).succeeds();
     }
 
@@ -75,7 +79,10 @@ impl Site {
     /// Returns all JSON values that a command prints, as an array.
     pub fn json_lines(&self, line: &str) -> Value {
         let output = self.admin(&format!("{line} --json")).succeeds().stdout;
-        serde_json::Deserializer::from_str(&output).into_iter::<Value>().map(Result::unwrap).collect()
+        serde_json::Deserializer::from_str(&output)
+            .into_iter::<Value>()
+            .map(Result::unwrap)
+            .collect()
     }
 
     /// Writes `bytes` to the file `name` with a command such as `put`.
@@ -86,6 +93,9 @@ impl Site {
 
     #[track_caller]
     pub fn assert_content(&self, name: &str, bytes: &[u8]) {
-        assert!(self.admin(&format!("cat {name}")).succeeds().stdout.as_bytes() == bytes, "{name} differs");
+        assert!(
+            self.admin(&format!("cat {name}")).succeeds().stdout.as_bytes() == bytes,
+            "{name} differs"
+        );
     }
 }

@@ -23,7 +23,8 @@ pub fn open_below(root: &Path, relative: &Path) -> io::Result<File> {
 
 /// Durably creates the directory `root` with its parents, and the path `relative` in it.
 ///
-/// The last directory gets the permissions `mode`, as far as the umask permits. Symbolic links below `root` are not followed. Blocks the thread.
+/// The last directory gets the permissions `mode`, as far as the umask permits. Symbolic links
+/// below `root` are not followed. Blocks the thread.
 pub fn create_directories(root: &Path, relative: &Path, mode: u32) -> Result<(), Failure> {
     // Drop a trailing `.`, which cannot be created.
     let root: PathBuf = root.components().collect();
@@ -42,13 +43,19 @@ pub fn create_directories(root: &Path, relative: &Path, mode: u32) -> Result<(),
     for component in relative.components() {
         path.push(component);
         let mode = if path == last_directory { mode } else { NEW_DIRECTORY_MODE };
-        create_directory(&path, mode, |path| path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()))?;
+        create_directory(&path, mode, |path| {
+            path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir())
+        })?;
     }
     Ok(())
 }
 
 /// Creates a directory durably. An existing path is an error unless it `is_acceptable`.
-fn create_directory(path: &Path, mode: u32, is_acceptable: fn(&Path) -> bool) -> Result<(), Failure> {
+fn create_directory(
+    path: &Path,
+    mode: u32,
+    is_acceptable: fn(&Path) -> bool,
+) -> Result<(), Failure> {
     let result = match DirBuilder::new().mode(mode).create(path) {
         Ok(()) => sync_directory(directory_of(path)),
         Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists => {
@@ -82,7 +89,8 @@ mod tests {
 
         std::fs::write(directory.path().join("file"), "x").unwrap();
         for wrong in ["file", "file/a"] {
-            let failure = create_directories(&directory.path().join(wrong), Path::new(""), 0o777).unwrap_err();
+            let failure = create_directories(&directory.path().join(wrong), Path::new(""), 0o777)
+                .unwrap_err();
             assert_eq!(failure.kind, FailureKind::LocalFile, "{wrong}");
         }
     }

@@ -19,7 +19,8 @@ const FILES_MAX: usize = 1_000_000;
 
 /// Identifies a local file.
 ///
-/// The size and the modification time distinguish it from a later file that reuses the inode number.
+/// The size and the modification time distinguish it from a later file that reuses the inode
+/// number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LocalInode {
     device: u64,
@@ -48,7 +49,8 @@ impl LocalInode {
 
 /// Tracks files with several names until the transfer has seen all of their names.
 ///
-/// `K` identifies a source file, and `V` is the location of its copy. A file that also has names outside the tree stays here until the transfer ends.
+/// `K` identifies a source file, and `V` is the location of its copy. A file that also has names
+/// outside the tree stays here until the transfer ends.
 #[derive(Debug)]
 pub struct HardLinks<K, V> {
     files: RefCell<BTreeMap<K, SharedFile<V>>>,
@@ -109,7 +111,8 @@ impl<K: Ord, V> HardLinks<K, V> {
                 None
             }
             Entry::Vacant(entry) => {
-                let file = entry.insert(SharedFile { unseen_names: links - 1, first: Arc::default() });
+                let file =
+                    entry.insert(SharedFile { unseen_names: links - 1, first: Arc::default() });
                 Some(Arc::clone(&file.first))
             }
         }
@@ -132,7 +135,8 @@ impl<V> FirstName<V> {
 
 /// Makes `path` a hard link to the file `first`, atomically and durably.
 ///
-/// `temporary` is an unused name in the same directory. Returns false if `path` already is such a link. Blocks the thread.
+/// `temporary` is an unused name in the same directory. Returns false if `path` already is such a
+/// link. Blocks the thread.
 pub fn replace(path: &Path, temporary: &Path, first: &Path) -> io::Result<bool> {
     let metadata = first.symlink_metadata()?;
     if LocalInode::of(&metadata).is_at(path) {

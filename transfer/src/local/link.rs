@@ -12,18 +12,28 @@ pub const TARGET_BYTES_MAX: u64 = 4096;
 
 /// Returns true if a symbolic link's target is inside the tree that contains the link.
 ///
-/// `link` is the link's path in that tree. `..` is allowed only at the start of the target: after a name, which may be another link, it could lead anywhere.
+/// `link` is the link's path in that tree. `..` is allowed only at the start of the target: after a
+/// name, which may be another link, it could lead anywhere.
 pub fn stays_inside(link: &Path, target: &Path) -> bool {
     let depth = link.components().count().saturating_sub(1);
-    let mut components = target.components().filter(|component| *component != Component::CurDir).peekable();
-    let levels_up = std::iter::from_fn(|| components.next_if(|component| *component == Component::ParentDir)).count();
+    let mut components =
+        target.components().filter(|component| *component != Component::CurDir).peekable();
+    let levels_up =
+        std::iter::from_fn(|| components.next_if(|component| *component == Component::ParentDir))
+            .count();
     levels_up <= depth && components.all(|component| matches!(component, Component::Normal(_)))
 }
 
 /// Creates a symbolic link at `path`, atomically and durably. Replaces a file or link.
 ///
-/// `temporary` is an unused name in the same directory. Returns false if the same link already exists. Blocks the thread.
-pub fn replace(path: &Path, temporary: &Path, target: &Path, modified: Option<FileTime>) -> io::Result<bool> {
+/// `temporary` is an unused name in the same directory. Returns false if the same link already
+/// exists. Blocks the thread.
+pub fn replace(
+    path: &Path,
+    temporary: &Path,
+    target: &Path,
+    modified: Option<FileTime>,
+) -> io::Result<bool> {
     let already_exists = path.read_link().is_ok_and(|old_target| old_target == target);
     if already_exists {
         if let Some(modified) = modified {
@@ -63,7 +73,11 @@ mod tests {
             ("a", "b/../..", false),
             ("a", "/etc/passwd", false),
         ] {
-            assert_eq!(stays_inside(Path::new(link), Path::new(target)), inside, "{link} -> {target}");
+            assert_eq!(
+                stays_inside(Path::new(link), Path::new(target)),
+                inside,
+                "{link} -> {target}"
+            );
         }
     }
 
@@ -76,9 +90,15 @@ mod tests {
         let modified = FileTime(-1_500_000_000);
 
         for (target, is_new) in [("nowhere", true), ("nowhere", false), ("elsewhere", true)] {
-            assert_eq!(replace(&path, &temporary, Path::new(target), Some(modified)).unwrap(), is_new);
+            assert_eq!(
+                replace(&path, &temporary, Path::new(target), Some(modified)).unwrap(),
+                is_new
+            );
             assert_eq!(path.read_link().unwrap(), Path::new(target));
-            assert_eq!(FileTime::from(path.symlink_metadata().unwrap().modified().unwrap()), modified);
+            assert_eq!(
+                FileTime::from(path.symlink_metadata().unwrap().modified().unwrap()),
+                modified
+            );
         }
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
     }

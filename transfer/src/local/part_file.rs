@@ -1,11 +1,12 @@
 //! Downloads to local files. A file appears under its name only when it is complete.
 //!
-//! A download is written to a hidden file next to its target. Once complete and durable, the hidden file is renamed to
-//! the target. Until then, an existing target stays unchanged.
+//! A download is written to a hidden file next to its target. Once complete and durable, the hidden
+//! file is renamed to the target. Until then, an existing target stays unchanged.
 //!
-//! An interrupted download leaves the hidden file if it contains at least one whole chunk. The hidden file's name
-//! contains the revision of the downloaded file, so revisions are never mixed. The next run locks the hidden file, checks
-//! every byte and resumes. Hidden files that may belong to another user are left alone.
+//! An interrupted download leaves the hidden file if it contains at least one whole chunk. The
+//! hidden file's name contains the revision of the downloaded file, so revisions are never mixed.
+//! The next run locks the hidden file, checks every byte and resumes. Hidden files that may belong
+//! to another user are left alone.
 
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::local_file::{directory_of, is_named, sync_directory, umask};
@@ -86,7 +87,8 @@ pub struct Kept(Arc<AtomicU64>);
 
 /// A cache of the hidden files that earlier runs left in each directory.
 ///
-/// It avoids reading a directory again for each downloaded file. The least recently used directory comes first.
+/// It avoids reading a directory again for each downloaded file. The least recently used directory
+/// comes first.
 #[derive(Debug, Default)]
 pub struct Leftovers(Mutex<VecDeque<(PathBuf, Vec<OsString>)>>);
 
@@ -118,13 +120,16 @@ impl PartFile {
             .create_new(true)
             .mode(HIDDEN_MODE)
             .open(&temporary)
-            .map_err(|cause| Failure::local_file("write to directory", directory_of(target), &cause))?;
+            .map_err(|cause| {
+                Failure::local_file("write to directory", directory_of(target), &cause)
+            })?;
         Ok(PartFile::new(temporary, target, file, None))
     }
 
     /// Opens or creates the hidden file for a resumable download of this revision of `source`.
     ///
-    /// If another process uses that file, falls back to [`PartFile::create`]. Also deletes the target's hidden files for other sources or revisions. Blocks the thread.
+    /// If another process uses that file, falls back to [`PartFile::create`]. Also deletes the
+    /// target's hidden files for other sources or revisions. Blocks the thread.
     pub fn resume(
         target: &Path,
         source: &FileInfo,
@@ -138,7 +143,10 @@ impl PartFile {
 
         match claim(&temporary) {
             Some(file) => {
-                let keep = Some(KeepPolicy { bytes_min: u64::from(source.chunk_size.bytes()), counter: kept.clone() });
+                let keep = Some(KeepPolicy {
+                    bytes_min: u64::from(source.chunk_size.bytes()),
+                    counter: kept.clone(),
+                });
                 Ok(PartFile::new(temporary, target, file, keep))
             }
             None => PartFile::create(target, entropy),
@@ -146,7 +154,15 @@ impl PartFile {
     }
 
     fn new(temporary: PathBuf, target: &Path, file: File, keep: Option<KeepPolicy>) -> PartFile {
-        PartFile { temporary, target: target.to_owned(), file, modified: None, mode: None, allows_set_id: false, keep }
+        PartFile {
+            temporary,
+            target: target.to_owned(),
+            file,
+            modified: None,
+            mode: None,
+            allows_set_id: false,
+            keep,
+        }
     }
 
     /// Returns the path that the file gets when it is complete.
@@ -186,14 +202,16 @@ impl PartFile {
 
     /// Makes the downloaded file durable and renames it to its target. Blocks the thread.
     ///
-    /// If the fsync fails, the hidden file is deleted. Otherwise the next run could read the lost bytes from the page cache and mistake them for durable.
+    /// If the fsync fails, the hidden file is deleted. Otherwise the next run could read the lost
+    /// bytes from the page cache and mistake them for durable.
     pub fn finish(mut self) -> io::Result<()> {
         if let Err(cause) = self.file.sync_all() {
             self.keep = None;
             return Err(cause);
         }
 
-        // Set the owner and the mode only after the slow fsync. They could lock out the next run if this process is killed before the rename.
+        // Set the owner and the mode only after the slow fsync. They could lock out the next run if
+        // this process is killed before the rename.
         let mode = match self.target.symlink_metadata() {
             Ok(replaced) if replaced.is_file() => take_owner(&self.file, &replaced)?,
             _ => self.mode.unwrap_or_else(new_file_mode),
@@ -242,12 +260,15 @@ impl Leftovers {
         let position = cache.iter().position(|(directory, _)| directory == hidden_names.directory);
         let (directory, mut names) = match position.and_then(|position| cache.remove(position)) {
             Some(entry) => entry,
-            None => (hidden_names.directory.to_owned(), parts_in(hidden_names.directory, LEFTOVERS_MAX)),
+            None => {
+                (hidden_names.directory.to_owned(), parts_in(hidden_names.directory, LEFTOVERS_MAX))
+            }
         };
 
         names.retain(|name| {
             let path = hidden_names.directory.join(name);
-            let is_obsolete = name.to_str().is_some_and(|name| hidden_names.is_leftover(name)) && path != own;
+            let is_obsolete =
+                name.to_str().is_some_and(|name| hidden_names.is_leftover(name)) && path != own;
             if is_obsolete && let Some(_lock) = claim(&path) {
                 let _ = std::fs::remove_file(&path);
             }
@@ -264,7 +285,9 @@ impl Leftovers {
 
 /// Returns true if `name` looks like a hidden download file: `.NAME.DIGEST.ID.part`.
 pub fn is_unfinished(name: &str) -> bool {
-    let Some(name) = name.strip_prefix('.').and_then(|name| name.strip_suffix(SUFFIX)) else { return false };
+    let Some(name) = name.strip_prefix('.').and_then(|name| name.strip_suffix(SUFFIX)) else {
+        return false;
+    };
 
     let mut parts = name.rsplit('.');
     let is_hex = |part: &str| part.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -276,7 +299,8 @@ pub fn is_unfinished(name: &str) -> bool {
 
 /// Returns the names of hidden download files in a directory, at most `max`.
 fn parts_in(directory: &Path, max: usize) -> Vec<OsString> {
-    let names = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let names =
+        std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.file_name());
     names.filter(|name| name.as_bytes().ends_with(SUFFIX.as_bytes())).take(max).collect()
 }
 
@@ -296,7 +320,9 @@ impl HiddenNames<'_> {
     /// Returns true if `name` is the hidden file of any resumable download to this target.
     fn is_leftover(&self, name: &str) -> bool {
         let revision = name.strip_prefix(&self.prefix).and_then(|rest| rest.strip_suffix(SUFFIX));
-        revision.is_some_and(|text| text.parse::<Revision>().is_ok_and(|revision| revision.to_string() == text))
+        revision.is_some_and(|text| {
+            text.parse::<Revision>().is_ok_and(|revision| revision.to_string() == text)
+        })
     }
 }
 
@@ -305,7 +331,10 @@ impl HiddenNames<'_> {
 /// Fails if a regular file cannot be put there, for example because it is a directory.
 fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
     let Some(name) = target.file_name() else {
-        return Err(Failure::new(FailureKind::LocalFile, format_args!("{} does not name a file", target.display())));
+        return Err(Failure::new(
+            FailureKind::LocalFile,
+            format_args!("{} does not name a file", target.display()),
+        ));
     };
     let text = target.as_os_str().as_bytes();
     if text.ends_with(b"/") || text.ends_with(b"/.") {
@@ -319,17 +348,22 @@ fn check_target(target: &Path) -> Result<HiddenNames<'_>, Failure> {
             return Err(Failure::new(FailureKind::LocalFile, message).hint("name a file in it"));
         }
 
-        // A symbolic link is replaced, unless it points to a special file such as a pipe or a terminal.
+        // A symbolic link is replaced, unless it points to a special file such as a pipe or a
+        // terminal.
         let is_special = |metadata: &Metadata| !metadata.is_file() && !metadata.is_symlink();
-        if is_special(&metadata) || target.metadata().is_ok_and(|destination| is_special(&destination)) {
+        if is_special(&metadata)
+            || target.metadata().is_ok_and(|destination| is_special(&destination))
+        {
             let message = format!("{} is not a regular file", target.display());
-            return Err(Failure::new(FailureKind::LocalFile, message).hint("write to standard output with --out -"));
+            return Err(Failure::new(FailureKind::LocalFile, message)
+                .hint("write to standard output with --out -"));
         }
     }
 
     // Shorten the target's name, so that the hidden name fits the file system's length limit.
     let short_name: String = name.to_string_lossy().chars().take(NAME_CHARACTERS_MAX).collect();
-    let digest: String = Digest::of(name.as_bytes()).to_string().chars().take(DIGEST_CHARACTERS).collect();
+    let digest: String =
+        Digest::of(name.as_bytes()).to_string().chars().take(DIGEST_CHARACTERS).collect();
     Ok(HiddenNames { directory: directory_of(target), prefix: format!(".{short_name}.{digest}.") })
 }
 
@@ -369,11 +403,18 @@ fn take_owner(file: &File, replaced: &Metadata) -> io::Result<FileMode> {
 fn claim(path: &Path) -> Option<File> {
     let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).ok()?;
     let mut options = OpenOptions::new();
-    options.read(true).write(true).create(true).truncate(false).mode(HIDDEN_MODE).custom_flags(flags);
+    options
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(HIDDEN_MODE)
+        .custom_flags(flags);
     let file = options.open(path).ok()?;
 
     let metadata = file.metadata().ok()?;
-    let is_own = metadata.is_file() && metadata.uid() == geteuid().as_raw() && metadata.nlink() == 1;
+    let is_own =
+        metadata.is_file() && metadata.uid() == geteuid().as_raw() && metadata.nlink() == 1;
     if !is_own || file.try_lock().is_err() {
         return None;
     }

@@ -1,4 +1,5 @@
-//! Named pipes, sockets and device nodes. They have no bytes, and are never opened for reading or writing.
+//! Named pipes, sockets and device nodes. They have no bytes, and are never opened for reading or
+//! writing.
 
 use dfs_client::local_file::{rename_durably, set_modified_at};
 use dfs_core::time::FileTime;
@@ -35,7 +36,8 @@ fn mknod_arguments(file_type: FileType) -> Option<(LocalType, u64)> {
 
 /// Returns true if `path` is a special file of this type. Device numbers must match too.
 pub fn is_at(path: &Path, expected_type: FileType) -> bool {
-    is_special(expected_type) && path.symlink_metadata().is_ok_and(|metadata| file_type(&metadata) == expected_type)
+    is_special(expected_type)
+        && path.symlink_metadata().is_ok_and(|metadata| file_type(&metadata) == expected_type)
 }
 
 fn is_special(file_type: FileType) -> bool {
@@ -47,14 +49,17 @@ fn is_special(file_type: FileType) -> bool {
 /// A download never replaces such a file.
 pub fn check_replaceable(path: &Path, new: FileType) -> io::Result<()> {
     match path.symlink_metadata().map(|metadata| file_type(&metadata)) {
-        Ok(old) if old != new && is_special(old) => Err(io::Error::other("another special file has this name")),
+        Ok(old) if old != new && is_special(old) => {
+            Err(io::Error::other("another special file has this name"))
+        }
         _ => Ok(()),
     }
 }
 
 /// Creates a special file at `path`, atomically and durably. Replaces a file or link.
 ///
-/// `temporary` is an unused name in the same directory. Returns false if the same file already exists; it then keeps its permissions. Blocks the thread.
+/// `temporary` is an unused name in the same directory. Returns false if the same file already
+/// exists; it then keeps its permissions. Blocks the thread.
 pub fn replace(
     path: &Path,
     temporary: &Path,
@@ -77,7 +82,8 @@ pub fn replace(
     let (kind, device) = mknod_arguments(file_type).ok_or(io::ErrorKind::InvalidInput)?;
     mknodat(CWD, temporary, kind, Mode::from_raw_mode(mode.without_set_id().into()), device)?;
 
-    // Restore the permissions that the umask removed. Ignore a failure: some file systems have fixed permissions.
+    // Restore the permissions that the umask removed. Ignore a failure: some file systems have
+    // fixed permissions.
     let _ = set_mode(temporary, file_type, mode);
     set_time(temporary);
 
@@ -87,20 +93,34 @@ pub fn replace(
 
 /// Changes a file's permissions. Fails unless the file has the expected type.
 pub fn set_mode(path: &Path, expected_type: FileType, mode: FileMode) -> io::Result<()> {
-    // Go through a descriptor: chmod(2) on the path would follow a symbolic link that another user has put there.
-    let file = File::from(rustix::fs::open(path, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?);
+    // Go through a descriptor: chmod(2) on the path would follow a symbolic link that another user
+    // has put there.
+    let file = File::from(rustix::fs::open(
+        path,
+        OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?);
     if file_type(&file.metadata()?) != expected_type {
         return Err(io::ErrorKind::InvalidInput.into());
     }
 
-    std::fs::set_permissions(format!("/proc/self/fd/{}", file.as_raw_fd()), Permissions::from_mode(mode.into()))
+    std::fs::set_permissions(
+        format!("/proc/self/fd/{}", file.as_raw_fd()),
+        Permissions::from_mode(mode.into()),
+    )
 }
 
 /// Returns the attributes that a local file or directory gets in the cluster.
 pub fn attributes(metadata: &Metadata) -> io::Result<FileAttributes> {
     let file_type = file_type(metadata);
     let mode = if file_type == FileType::Symlink { None } else { Some(metadata.mode().into()) };
-    Ok(FileAttributes { file_type, modified: metadata.modified()?.into(), accessed: None, mode, owner: None })
+    Ok(FileAttributes {
+        file_type,
+        modified: metadata.modified()?.into(),
+        accessed: None,
+        mode,
+        owner: None,
+    })
 }
 
 #[cfg(test)]
@@ -114,12 +134,14 @@ mod tests {
         let temporary = directory.path().join("temporary");
         let modified = FileTime(1_500_000_000);
 
-        for (name, own_type, other_type) in
-            [("pipe", FileType::Fifo, FileType::Socket), ("socket", FileType::Socket, FileType::Fifo)]
-        {
+        for (name, own_type, other_type) in [
+            ("pipe", FileType::Fifo, FileType::Socket),
+            ("socket", FileType::Socket, FileType::Fifo),
+        ] {
             let path = directory.path().join(name);
             std::fs::write(&path, "old").unwrap();
-            let create = |file_type| replace(&path, &temporary, file_type, 0o662.into(), Some(modified));
+            let create =
+                |file_type| replace(&path, &temporary, file_type, 0o662.into(), Some(modified));
             assert!(create(own_type).unwrap());
             assert!(!create(own_type).unwrap());
             create(other_type).unwrap_err();
@@ -133,7 +155,9 @@ mod tests {
 
     #[test]
     fn a_device_node_is_identified_by_its_number() {
-        let null = |minor| is_at(Path::new("/dev/null"), FileType::CharacterDevice(rustix::fs::makedev(1, minor)));
+        let null = |minor| {
+            is_at(Path::new("/dev/null"), FileType::CharacterDevice(rustix::fs::makedev(1, minor)))
+        };
         assert!(null(3) && !null(5));
     }
 }

@@ -43,7 +43,8 @@ impl<'a> Operands<'a> {
         out: Option<&'a Path>,
         writes_files: bool,
     ) -> Result<Operands<'a>, Failure> {
-        let (sources, last) = if out.is_some() || !writes_files { (paths, None) } else { split_target(paths) };
+        let (sources, last) =
+            if out.is_some() || !writes_files { (paths, None) } else { split_target(paths) };
         let sources = sources.iter().map(|source| RemotePath::from_argument(source));
         let sources = RemotePath::all(&sources.collect::<Result<Vec<_>, _>>()?, name);
         let target = last.map(Path::new).or(out);
@@ -58,8 +59,10 @@ impl<'a> Operands<'a> {
 
     /// Returns the local path for one source. `is_tree` is true if the source is a directory.
     pub fn target_of(&self, source: &RemotePath, is_tree: bool) -> LocalTarget {
-        // The last component of a valid name has no slash and is not `..`, so the file stays in the directory.
-        let base = source.name.as_ref().map_or(OsStr::new("."), |name| OsStr::from_bytes(name.base()));
+        // The last component of a valid name has no slash and is not `..`, so the file stays in the
+        // directory.
+        let base =
+            source.name.as_ref().map_or(OsStr::new("."), |name| OsStr::from_bytes(name.base()));
         match self.target {
             None => LocalTarget { path: base.into(), has_source_name: true },
             Some(target) if self.goes_into_target(is_tree) => {
@@ -71,11 +74,14 @@ impl<'a> Operands<'a> {
 
     /// Returns true if the sources go into the target directory under their own names.
     ///
-    /// A single source directory does so only if the target ends with `/`, `.` or `..`. Whether the target exists must not matter: the first run creates it, and the same command must resume that run.
+    /// A single source directory does so only if the target ends with `/`, `.` or `..`. Whether the
+    /// target exists must not matter: the first run creates it, and the same command must resume
+    /// that run.
     fn goes_into_target(&self, is_tree: bool) -> bool {
         let Some(target) = self.target else { return true };
         let last_component = target.as_os_str().as_bytes().rsplit(|byte| *byte == b'/').next();
-        let has_directory_syntax = !target.as_os_str().is_empty() && matches!(last_component, Some(b"" | b"." | b".."));
+        let has_directory_syntax =
+            !target.as_os_str().is_empty() && matches!(last_component, Some(b"" | b"." | b".."));
 
         match self.sources.len() {
             1 => self.is_positional && (has_directory_syntax || !is_tree && target.is_dir()),
@@ -111,13 +117,19 @@ mod tests {
     #[test]
     fn a_target_that_ends_with_a_slash_is_a_directory() {
         let target = |target: &str, is_tree| {
-            let operands =
-                Operands { sources: vec![path("a/b")], target: Some(Path::new(target)), is_positional: true };
+            let operands = Operands {
+                sources: vec![path("a/b")],
+                target: Some(Path::new(target)),
+                is_positional: true,
+            };
             operands.target_of(&path("a/b"), is_tree).path.display().to_string()
         };
 
         for is_tree in [false, true] {
-            assert_eq!(["new", "new/", "."].map(|new| target(new, is_tree)), ["new", "new/b", "./b"]);
+            assert_eq!(
+                ["new", "new/", "."].map(|new| target(new, is_tree)),
+                ["new", "new/b", "./b"]
+            );
         }
         assert_eq!([false, true].map(|is_tree| target("/dev", is_tree)), ["/dev/b", "/dev"]);
     }

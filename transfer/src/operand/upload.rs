@@ -36,7 +36,11 @@ impl<'a> Operands<'a> {
     /// Splits `paths` into sources and a target. The last of several paths is the target.
     ///
     /// Runs all checks that do not need the cluster.
-    pub fn of(paths: &'a [PathBuf], name: Option<&FileName>, is_recursive: bool) -> Result<Operands<'a>, Failure> {
+    pub fn of(
+        paths: &'a [PathBuf],
+        name: Option<&FileName>,
+        is_recursive: bool,
+    ) -> Result<Operands<'a>, Failure> {
         let (sources, last) = split_target(paths);
         let target = match (last, name) {
             (Some(_), Some(_)) => {
@@ -63,12 +67,16 @@ impl<'a> Operands<'a> {
     /// Returns the failure of the first source that does not exist, if there is one.
     pub fn missing_source(&self) -> Option<Failure> {
         let mut files = self.sources.iter().filter(|source| !is_piped(source));
-        files.find_map(|path| path.metadata().err().map(|cause| Failure::local_file("read", path, &cause)))
+        files.find_map(|path| {
+            path.metadata().err().map(|cause| Failure::local_file("read", path, &cause))
+        })
     }
 
     /// Decides the name of each source in the cluster.
     ///
-    /// A single source directory goes into the target only if the target ends with a slash. Whether the target exists must not matter: the first run creates it, and the same command must resume that run.
+    /// A single source directory goes into the target only if the target ends with a slash. Whether
+    /// the target exists must not matter: the first run creates it, and the same command must
+    /// resume that run.
     pub async fn plan(&self, client: &Client) -> Result<Vec<PlannedUpload<'a>>, Failure> {
         let is_single_tree = || matches!(self.sources, [source] if self.is_tree(source));
         let is_directory = if !self.is_positional || is_single_tree() {
@@ -118,8 +126,11 @@ pub fn base_name(path: &Path) -> Result<FileName, Failure> {
     }
 
     let unusable = |reason: &str| {
-        Failure::new(FailureKind::Usage, format_args!("cannot use the local name of {}: {reason}", path.display()))
-            .hint(HINT)
+        Failure::new(
+            FailureKind::Usage,
+            format_args!("cannot use the local name of {}: {reason}", path.display()),
+        )
+        .hint(HINT)
     };
     let base = path.file_name().ok_or_else(|| unusable("it has no name"))?;
     FileName::new(base).map_err(|error| unusable(&error.to_string()))

@@ -3,7 +3,8 @@ use dfs_client::sample::file_info;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::FileAttributes;
 
-const KEEP: Rules = Rules { deletes: false, keeps_newer: false, compares_contents: false, ignores_set_id: false };
+const KEEP: Rules =
+    Rules { deletes: false, keeps_newer: false, compares_contents: false, ignores_set_id: false };
 const DELETE: Rules = Rules { deletes: true, ..KEEP };
 
 /// Builds a sorted tree from words such as `a/`, `a/b` and `a/c=newer,larger`.
@@ -27,13 +28,18 @@ fn tree(words: &str) -> VecDeque<Entry> {
             _ if path.is_empty() || path.ends_with('/') => Node::Directory(attributes.into()),
             _ => {
                 let file = file_info(path, 1 + u64::from(has("larger")));
-                Node::File(FileNode { attributes, links: 1 + u64::from(has("linked")), ..file.into() })
+                Node::File(FileNode {
+                    attributes,
+                    links: 1 + u64::from(has("linked")),
+                    ..file.into()
+                })
             }
         };
         Entry { path: path.into(), node }
     };
 
-    let mut entries: Vec<Entry> = std::iter::once("").chain(words.split_whitespace()).map(entry).collect();
+    let mut entries: Vec<Entry> =
+        std::iter::once("").chain(words.split_whitespace()).map(entry).collect();
     entries.sort_by(|one, other| one.path.cmp(&other.path));
     entries.into()
 }
@@ -53,7 +59,8 @@ fn plan(rules: Rules, source: &str, target: &str) -> Plan {
 fn check(rules: Rules, source: &str, target: &str, expected: &str) {
     let plan = plan(rules, source, target);
 
-    let mut steps: Vec<String> = plan.failures.iter().map(|(path, _)| format!("fail {path}")).collect();
+    let mut steps: Vec<String> =
+        plan.failures.iter().map(|(path, _)| format!("fail {path}")).collect();
     steps.extend(plan.obstacles.iter().map(|entry| format!("clear {}", entry.path)));
     steps.extend(plan.new_directories.iter().map(|(path, _)| format!("mkdir {path}")));
     steps.extend(plan.files.iter().map(|step| {
@@ -76,8 +83,18 @@ fn equal_trees_need_no_step() {
 
 #[test]
 fn size_and_time_decide_whether_contents_are_looked_at() {
-    check(KEEP, "a=larger b=newer c=setuid d", "a b c", "copy a, compare or attributes b, attributes c, copy d");
-    check(Rules { compares_contents: true, ..KEEP }, "a b=larger", "a b", "compare or nothing a, copy b");
+    check(
+        KEEP,
+        "a=larger b=newer c=setuid d",
+        "a b c",
+        "copy a, compare or attributes b, attributes c, copy d",
+    );
+    check(
+        Rules { compares_contents: true, ..KEEP },
+        "a b=larger",
+        "a b",
+        "compare or nothing a, copy b",
+    );
     check(Rules { ignores_set_id: true, ..KEEP }, "a=setuid", "a", "");
 }
 
@@ -107,7 +124,12 @@ fn nothing_changes_at_or_below_an_unreadable_directory() {
 
 #[test]
 fn a_directory_replaces_a_file_although_other_names_are_between_them() {
-    check(KEEP, "a/ a/x a.b/ a.b/y", "a a.b a.b.c", "clear a.b, clear a, mkdir a.b/, mkdir a/, copy a.b/y, copy a/x");
+    check(
+        KEEP,
+        "a/ a/x a.b/ a.b/y",
+        "a a.b a.b.c",
+        "clear a.b, clear a, mkdir a.b/, mkdir a/, copy a.b/y, copy a/x",
+    );
     check(KEEP, "a/ a/x", "a=symlink", "clear a, mkdir a/, copy a/x");
 }
 
@@ -115,14 +137,24 @@ fn a_directory_replaces_a_file_although_other_names_are_between_them() {
 fn a_file_replaces_a_directory_with_entries_only_with_delete() {
     check(KEEP, "a", "a/", "clear a/, copy a");
     check(KEEP, "a b", "a/ a/x b/ b/c/", "fail a, fail b");
-    check(DELETE, "a", "a/ a/x/ a/x/y a.txt", "clear a/x/y, clear a/x/, clear a/, copy a, delete a.txt");
+    check(
+        DELETE,
+        "a",
+        "a/ a/x/ a/x/y a.txt",
+        "clear a/x/y, clear a/x/, clear a/, copy a, delete a.txt",
+    );
     check(DELETE, "a b", "a/ a/x=excluded b/=excluded", "fail a, fail b");
     check(DELETE, "a", "a/ a/x a/y=excluded", "fail a, delete a/x");
 }
 
 #[test]
 fn update_keeps_files_that_are_newer_in_the_target() {
-    check(Rules { keeps_newer: true, ..KEEP }, "a=larger b=larger c=newer,larger", "a=newer b c", "copy b, copy c");
+    check(
+        Rules { keeps_newer: true, ..KEEP },
+        "a=larger b=larger c=newer,larger",
+        "a=newer b c",
+        "copy b, copy c",
+    );
 }
 
 #[test]
@@ -135,7 +167,10 @@ fn directories_get_their_attributes_after_changes_in_them() {
     check(KEEP, "a/=newer b/=implicit c/", "a/ b/=newer c/=implicit", "mkdir c/, stamp a/");
 
     let plan = plan(KEEP, "p/ p/a p/a.d/ p/a.d/x q/", "p/ p/a.d/ p/a.d/x q/");
-    assert_eq!(plan.finished_directories.iter().map(|step| step.path.to_string()).collect::<Vec<_>>(), ["p/"]);
+    assert_eq!(
+        plan.finished_directories.iter().map(|step| step.path.to_string()).collect::<Vec<_>>(),
+        ["p/"]
+    );
 }
 
 #[test]

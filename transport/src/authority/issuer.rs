@@ -1,9 +1,14 @@
 //! The two authorities of a cluster that signs its own certificates.
 //!
-//! The *root* signs an intermediate authority, the *issuer*, which signs the certificates of nodes and clients. See ADR 0048.
+//! The *root* signs an intermediate authority, the *issuer*, which signs the certificates of nodes
+//! and clients. See ADR 0048.
 
-use super::{Authority, AuthorityError, authority_params, certificate_der, peer_params, set_validity};
-use crate::identity::{HISTORY_PREFIX, PeerIdentity, TrustDomain, authority_domain, is_recovery_root};
+use super::{
+    Authority, AuthorityError, authority_params, certificate_der, peer_params, set_validity,
+};
+use crate::identity::{
+    HISTORY_PREFIX, PeerIdentity, TrustDomain, authority_domain, is_recovery_root,
+};
 use crate::key::OwnKey;
 use crate::world::World;
 use dfs_core::checksum::Digest;
@@ -13,7 +18,10 @@ use dfs_core::limit::CERTIFICATE_VALIDITY_MS;
 use dfs_core::model::{KeyHolder, PublicKey, SetIssuer};
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::CertificateChain;
-use rcgen::{CertificateParams, DnType, KeyPair, PKCS_ED25519, PublicKeyData, SerialNumber, SignatureAlgorithm};
+use rcgen::{
+    CertificateParams, DnType, KeyPair, PKCS_ED25519, PublicKeyData, SerialNumber,
+    SignatureAlgorithm,
+};
 use rustls::pki_types::CertificateDer;
 use std::time::Duration;
 
@@ -23,7 +31,8 @@ use std::time::Duration;
 const ROOT_VALIDITY: Duration = Duration::from_secs(50 * 365 * 24 * 3600);
 /// Backdates each new certificate to 1970.
 ///
-/// A clock that jumps far ahead triggers a renewal, and the renewed certificate must stay valid after the clock is corrected.
+/// A clock that jumps far ahead triggers a renewal, and the renewed certificate must stay valid
+/// after the clock is corrected.
 const BACKDATING: Duration = Duration::MAX;
 /// The length of a certificate's serial number.
 const SERIAL_NUMBER_BYTES: usize = 16;
@@ -65,11 +74,14 @@ impl Authority {
         let id = key.public().id();
 
         let mut params = authority_params(self.domain, &format!("dfs issuer {id}"), 0)?;
-        params.distinguished_name.push(DnType::OrganizationalUnitName, format!("{HISTORY_PREFIX}{}", history.0));
+        params
+            .distinguished_name
+            .push(DnType::OrganizationalUnitName, format!("{HISTORY_PREFIX}{}", history.0));
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, world.wall_clock.now(), ROOT_VALIDITY, BACKDATING)?;
 
-        let certificate = params.signed_by(&key.pair(), &self.issuer).map_err(AuthorityError::Creating)?;
+        let certificate =
+            params.signed_by(&key.pair(), &self.issuer).map_err(AuthorityError::Creating)?;
         Ok(SetIssuer { certificate: certificate.der().to_vec(), id, key: key.0 })
     }
 
@@ -90,7 +102,8 @@ impl Authority {
             params.distinguished_name.push(DnType::OrganizationalUnitName, host.as_str());
         }
 
-        let certificate = sign(&self.issuer, params, key, now, Duration::from_millis(CERTIFICATE_VALIDITY_MS))?;
+        let certificate =
+            sign(&self.issuer, params, key, now, Duration::from_millis(CERTIFICATE_VALIDITY_MS))?;
         Ok(vec![certificate])
     }
 }
@@ -115,7 +128,8 @@ impl Issuer {
             return Err(AuthorityError::NotItsKey);
         }
 
-        let signer = rcgen::Issuer::from_ca_cert_der(&der, key.pair()).map_err(AuthorityError::Creating)?;
+        let signer =
+            rcgen::Issuer::from_ca_cert_der(&der, key.pair()).map_err(AuthorityError::Creating)?;
         Ok(Issuer { domain, certificate, signer })
     }
 
@@ -161,11 +175,13 @@ fn sign(
 ) -> Result<Vec<u8>, AuthorityError> {
     set_validity(&mut params, now, validity, BACKDATING)?;
 
-    // Derive the serial number from the key and the time. The default depends only on the key, so a renewal would repeat it.
+    // Derive the serial number from the key and the time. The default depends only on the key, so a
+    // renewal would repeat it.
     let digest = Digest::of(&encoding::encode(&(key, now)));
     params.serial_number = Some(SerialNumber::from_slice(&digest.0[..SERIAL_NUMBER_BYTES]));
 
-    let certificate = params.signed_by(&SubjectKey(key), signer).map_err(AuthorityError::Creating)?;
+    let certificate =
+        params.signed_by(&SubjectKey(key), signer).map_err(AuthorityError::Creating)?;
     Ok(certificate.der().to_vec())
 }
 

@@ -15,7 +15,10 @@ async fn a_certificate_contains_identity_and_validity() {
     let credentials = authority.issue(Role::Storage, "7", DAY, NOW).unwrap();
 
     let summary = describe(&credentials.certificate_pem).unwrap();
-    assert_eq!((summary.domain, summary.role, summary.name.as_str()), (authority.domain(), Some(Role::Storage), "7"));
+    assert_eq!(
+        (summary.domain, summary.role, summary.name.as_str()),
+        (authority.domain(), Some(Role::Storage), "7")
+    );
     assert_eq!(summary.not_before, WallTime(1_800_000_000_000 - 3_600_000));
     assert_eq!(summary.not_after, WallTime(1_800_000_000_000 + 86_400_000));
     assert!(!summary.is_authority);
@@ -35,8 +38,12 @@ async fn an_authority_read_from_pem_issues_for_the_same_domain() {
     assert_eq!(second.domain(), first.domain());
 
     let credentials = second.issue(Role::Client, "alice", DAY, NOW).unwrap();
-    let identity =
-        Identity::from_pem(first.certificate_pem(), &credentials.certificate_pem, &credentials.key_pem).unwrap();
+    let identity = Identity::from_pem(
+        first.certificate_pem(),
+        &credentials.certificate_pem,
+        &credentials.key_pem,
+    )
+    .unwrap();
     assert_eq!(identity.peer().to_string(), "client alice");
 }
 
@@ -47,18 +54,29 @@ async fn certificates_and_keys_that_do_not_match_are_refused() {
     let credentials = first.issue(Role::Client, "alice", DAY, NOW).unwrap();
     let other_credentials = second.issue(Role::Client, "alice", DAY, NOW).unwrap();
 
-    assert!(matches!(Authority::from_pem(first.certificate_pem(), &second.key_pem()), Err(AuthorityError::NotItsKey)));
+    assert!(matches!(
+        Authority::from_pem(first.certificate_pem(), &second.key_pem()),
+        Err(AuthorityError::NotItsKey)
+    ));
     assert!(matches!(
         Authority::from_pem(&credentials.certificate_pem, &credentials.key_pem),
         Err(AuthorityError::NotAnAuthority)
     ));
 
     assert!(matches!(
-        Identity::from_pem(first.certificate_pem(), &credentials.certificate_pem, &other_credentials.key_pem),
+        Identity::from_pem(
+            first.certificate_pem(),
+            &credentials.certificate_pem,
+            &other_credentials.key_pem
+        ),
         Err(IdentityError::KeyMismatch)
     ));
     assert!(matches!(
-        Identity::from_pem(second.certificate_pem(), &credentials.certificate_pem, &credentials.key_pem),
+        Identity::from_pem(
+            second.certificate_pem(),
+            &credentials.certificate_pem,
+            &credentials.key_pem
+        ),
         Err(IdentityError::OtherAuthority { .. })
     ));
     assert!(matches!(
@@ -70,7 +88,8 @@ async fn certificates_and_keys_that_do_not_match_are_refused() {
 #[tokio::test]
 async fn impossible_names_and_validities_are_refused() {
     let authority = authority();
-    let issue = |role, name, validity| authority.issue(role, name, validity, NOW).map(drop).unwrap_err();
+    let issue =
+        |role, name, validity| authority.issue(role, name, validity, NOW).map(drop).unwrap_err();
 
     assert!(matches!(issue(Role::Storage, "x", DAY), AuthorityError::Name(InvalidName::Node)));
     assert!(matches!(issue(Role::Client, "", DAY), AuthorityError::Name(InvalidName::Client)));

@@ -1,8 +1,10 @@
 //! A UDP socket that batches consecutive sends to the same peer.
 //!
-//! The QUIC library quinn passes at most ten packets to one send. At an MTU of 1,500 bytes, the kernel accepts four times as many, and each system call costs CPU time on both sides.
+//! The QUIC library quinn passes at most ten packets to one send. At an MTU of 1,500 bytes, the
+//! kernel accepts four times as many, and each system call costs CPU time on both sides.
 //!
-//! This socket therefore delays a send of ten full packets, because more probably follow. It sends the batch when it is full, or when all other ready tasks have run without adding to it.
+//! This socket therefore delays a send of ten full packets, because more probably follow. It sends
+//! the batch when it is full, or when all other ready tasks have run without adding to it.
 
 use super::socket::SEND_BYTES_MAX;
 use crate::lock::Mutex;
@@ -69,7 +71,8 @@ impl BatchingSocket {
 
     /// Returns true if `transmit` should wait for further packets.
     ///
-    /// This requires a full send, which suggests that another follows, and space for both after the `batched_bytes` that already wait.
+    /// This requires a full send, which suggests that another follows, and space for both after the
+    /// `batched_bytes` that already wait.
     fn should_delay(&self, transmit: &Transmit<'_>, batched_bytes: usize) -> bool {
         let Some(packet_bytes) = transmit.segment_size else { return false };
         let send_bytes = transmit.contents.len();
@@ -82,10 +85,17 @@ impl BatchingSocket {
 impl Shared {
     /// Sends a batch to `destination`.
     ///
-    /// If the socket is busy, queues the first `accepted_bytes` again, because quinn regards them as sent. quinn retries the rest itself.
-    fn send(&self, destination: SocketAddr, mut batch: Batch, accepted_bytes: usize) -> io::Result<()> {
+    /// If the socket is busy, queues the first `accepted_bytes` again, because quinn regards them
+    /// as sent. quinn retries the rest itself.
+    fn send(
+        &self,
+        destination: SocketAddr,
+        mut batch: Batch,
+        accepted_bytes: usize,
+    ) -> io::Result<()> {
         let Batch { ecn, src_ip, packet_bytes, ref contents } = batch;
-        let transmit = Transmit { destination, ecn, contents, segment_size: Some(packet_bytes), src_ip };
+        let transmit =
+            Transmit { destination, ecn, contents, segment_size: Some(packet_bytes), src_ip };
         let outcome = self.socket.try_send(&transmit);
 
         if would_block(&outcome) {
@@ -100,7 +110,11 @@ impl Shared {
         let mut previous_bytes = 0;
 
         loop {
-            let Some(bytes) = self.batches.lock().get(&destination).map(|batch| batch.contents.len()) else { return };
+            let Some(bytes) =
+                self.batches.lock().get(&destination).map(|batch| batch.contents.len())
+            else {
+                return;
+            };
             let has_grown = bytes > previous_bytes;
             previous_bytes = bytes;
             if has_grown {
@@ -174,7 +188,8 @@ impl AsyncUdpSocket for BatchingSocket {
         };
 
         // Start a new batch, and a task that sends it if no further packets arrive.
-        let mut batch = Batch { ecn, src_ip, packet_bytes, contents: Vec::with_capacity(SEND_BYTES_MAX) };
+        let mut batch =
+            Batch { ecn, src_ip, packet_bytes, contents: Vec::with_capacity(SEND_BYTES_MAX) };
         batch.contents.extend_from_slice(contents);
         self.shared.batches.lock().insert(destination, batch);
         self.scope.spawn_transient(TaskName::PacketFlush, self.shared.clone().flush(destination));
@@ -224,7 +239,15 @@ mod tests {
         for &(bytes, segment_size) in transmits {
             let destination = ([127, 0, 0, 1], 2).into();
             let contents = &vec![0; bytes];
-            socket.try_send(&Transmit { destination, ecn: None, contents, segment_size, src_ip: None }).unwrap();
+            socket
+                .try_send(&Transmit {
+                    destination,
+                    ecn: None,
+                    contents,
+                    segment_size,
+                    src_ip: None,
+                })
+                .unwrap();
         }
 
         while scope.task_count() > 0 {

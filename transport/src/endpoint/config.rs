@@ -1,8 +1,9 @@
-//! The QUIC configuration: windows, streams, timeouts and packet sizes for each class of connection.
+//! The QUIC configuration: windows, streams, timeouts and packet sizes for each class of
+//! connection.
 //!
-//! All flow-control windows are limited, unlike quinn's default for connections. The side that opens a connection
-//! chooses the idle timeout: the other side does not know the connection's class yet, and QUIC uses the shorter timeout
-//! of the two sides.
+//! All flow-control windows are limited, unlike quinn's default for connections. The side that
+//! opens a connection chooses the idle timeout: the other side does not know the connection's class
+//! yet, and QUIC uses the shorter timeout of the two sides.
 
 use super::congestion::{LargePackets, ShortQueueFactory};
 use super::{BindError, EndpointSettings};
@@ -11,11 +12,14 @@ use crate::peers::ConnectionClass;
 use crate::tls::{self, ResetKey, TlsClock};
 use crate::world::{Entropy, World};
 use dfs_core::id::Role;
-use dfs_core::limit::{BULK_IDLE_MS, CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS, STORAGE_IDLE_MS, STORAGE_KEEP_ALIVE_MS};
+use dfs_core::limit::{
+    BULK_IDLE_MS, CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS, STORAGE_IDLE_MS, STORAGE_KEEP_ALIVE_MS,
+};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
-    ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, NoneTokenStore,
-    ServerConfig, TransportConfig, ValidationTokenConfig, VarInt,
+    ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, IdleTimeout,
+    MtuDiscoveryConfig, NoneTokenStore, ServerConfig, TransportConfig, ValidationTokenConfig,
+    VarInt,
 };
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,9 +29,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The maximum number of bytes that a peer may send on one stream before the receiver reads them.
 const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
-/// The maximum number of bytes that a peer may send on one connection before the receiver reads them.
+/// The maximum number of bytes that a peer may send on one connection before the receiver reads
+/// them.
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
-/// The maximum number of unacknowledged bytes on one connection. The buffers of the UDP socket hold more than that.
+/// The maximum number of unacknowledged bytes on one connection. The buffers of the UDP socket hold
+/// more than that.
 const SEND_WINDOW_BYTES: u64 = 3 * 1024 * 1024;
 /// The throughput for which a bulk connection's windows are sized, given its round-trip time.
 const WINDOW_BYTES_PER_SECOND: f64 = 160.0 * 1024.0 * 1024.0;
@@ -57,7 +63,8 @@ const IPV4_UDP_HEADER_BYTES: usize = 28;
 const IPV6_UDP_HEADER_BYTES: usize = 48;
 const CONNECTION_ID_BYTES: usize = 8;
 
-/// The QUIC configurations of an endpoint, for incoming connections and for each class of outgoing connection.
+/// The QUIC configurations of an endpoint, for incoming connections and for each class of outgoing
+/// connection.
 pub(crate) struct QuicConfigs {
     pub(super) endpoint: EndpointConfig,
     /// The template for incoming connections. Each gets its own transport configuration.
@@ -91,7 +98,8 @@ impl QuicConfigs {
             .rng_seed(Some(world.entropy.bytes()));
 
         let crypto = tls::server_config(identity, clock).map_err(|_| BindError::Authority)?;
-        let crypto = QuicServerConfig::try_from(crypto).expect("the provider has QUIC's initial cipher suite");
+        let crypto = QuicServerConfig::try_from(crypto)
+            .expect("the provider has QUIC's initial cipher suite");
         let mut tokens = ValidationTokenConfig::default();
         tokens.sent(0);
 
@@ -121,31 +129,57 @@ impl QuicConfigs {
     }
 
     /// Returns the configuration for an outgoing connection of this class.
-    pub(crate) fn client(&self, class: ConnectionClass, peer: SocketAddr, large: Option<LargePackets>) -> ClientConfig {
+    pub(crate) fn client(
+        &self,
+        class: ConnectionClass,
+        peer: SocketAddr,
+        large: Option<LargePackets>,
+    ) -> ClientConfig {
         let (idle_ms, keep_alive_ms) = match (class, self.role) {
             (ConnectionClass::Control, Role::Storage) => (STORAGE_IDLE_MS, STORAGE_KEEP_ALIVE_MS),
             (ConnectionClass::Control, _) => (CONTROL_IDLE_MS, CONTROL_KEEP_ALIVE_MS),
-            // A transfer may pause while a disk flushes, so bulk connections need a longer idle timeout.
+            // A transfer may pause while a disk flushes, so bulk connections need a longer idle
+            // timeout.
             (ConnectionClass::Bulk, _) => (BULK_IDLE_MS, BULK_IDLE_MS / 4),
         };
 
         let mut config = self.client.clone();
         // Allow no incoming streams: only the side that opened a connection may open streams on it.
-        config.transport_config(Arc::new(self.transport(peer, large, idle_ms, Some(keep_alive_ms), 0)));
+        config.transport_config(Arc::new(self.transport(
+            peer,
+            large,
+            idle_ms,
+            Some(keep_alive_ms),
+            0,
+        )));
         config
     }
 
     /// Returns the configuration for an incoming connection.
-    pub(super) fn server_for(&self, peer: SocketAddr, large: Option<LargePackets>) -> Arc<ServerConfig> {
+    pub(super) fn server_for(
+        &self,
+        peer: SocketAddr,
+        large: Option<LargePackets>,
+    ) -> Arc<ServerConfig> {
         let mut config = self.server.clone();
-        config.transport_config(Arc::new(self.transport(peer, large, BULK_IDLE_MS, None, NEW_STREAMS_MAX)));
+        config.transport_config(Arc::new(self.transport(
+            peer,
+            large,
+            BULK_IDLE_MS,
+            None,
+            NEW_STREAMS_MAX,
+        )));
         Arc::new(config)
     }
 
     /// Enlarges a connection's windows to cover its bandwidth-delay product.
     ///
-    /// The growth is limited by the endpoint's memory budget. The connection must hold the returned permit, which reserves its part of that budget.
-    pub(crate) fn grow_windows(&self, connection: &quinn::Connection) -> Option<OwnedSemaphorePermit> {
+    /// The growth is limited by the endpoint's memory budget. The connection must hold the returned
+    /// permit, which reserves its part of that budget.
+    pub(crate) fn grow_windows(
+        &self,
+        connection: &quinn::Connection,
+    ) -> Option<OwnedSemaphorePermit> {
         let needed_bytes = (WINDOW_BYTES_PER_SECOND * connection.min_rtt().as_secs_f64()) as u64;
         let available_bytes = GROWTH_BYTES_MAX.min(self.window_growth.available_permits() as u64);
         let growth = needed_bytes.checked_sub(SEND_WINDOW_BYTES)?.min(available_bytes) as u32;
@@ -156,7 +190,8 @@ impl QuicConfigs {
         Some(permit)
     }
 
-    /// Builds the transport configuration of one connection. The peer may open `streams_max` streams.
+    /// Builds the transport configuration of one connection. The peer may open `streams_max`
+    /// streams.
     fn transport(
         &self,
         peer: SocketAddr,
@@ -165,8 +200,8 @@ impl QuicConfigs {
         keep_alive_ms: Option<u64>,
         streams_max: u32,
     ) -> TransportConfig {
-        let idle_timeout =
-            IdleTimeout::try_from(Duration::from_millis(idle_ms)).expect("QUIC allows timeouts of this length");
+        let idle_timeout = IdleTimeout::try_from(Duration::from_millis(idle_ms))
+            .expect("QUIC allows timeouts of this length");
         let mut config = TransportConfig::default();
 
         // Large packets have a fixed size. An ordinary connection discovers the path's MTU.
@@ -199,7 +234,8 @@ impl QuicConfigs {
 
     /// Returns the upper bound for MTU discovery with `peer`, in bytes of UDP payload.
     ///
-    /// It respects the local route's MTU, because each oversized attempt would cost three lost probes.
+    /// It respects the local route's MTU, because each oversized attempt would cost three lost
+    /// probes.
     fn payload_max(&self, peer: SocketAddr) -> u16 {
         let is_ipv4 = peer.ip().to_canonical().is_ipv4();
         let header_bytes = if is_ipv4 { IPV4_UDP_HEADER_BYTES } else { IPV6_UDP_HEADER_BYTES };
@@ -225,7 +261,8 @@ pub(super) fn streams_max(class: ConnectionClass) -> VarInt {
 
 /// Creates random connection ids, and treats every id as valid.
 ///
-/// A packet with an unknown id may belong to an earlier incarnation of this node. It must trigger a stateless reset, which closes the peer's old connection.
+/// A packet with an unknown id may belong to an earlier incarnation of this node. It must trigger a
+/// stateless reset, which closes the peer's old connection.
 struct RandomIds(Entropy);
 
 impl ConnectionIdGenerator for RandomIds {

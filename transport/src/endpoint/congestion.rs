@@ -1,12 +1,17 @@
 //! Congestion control that keeps queues short, and decides whether a path suits large packets.
 //!
-//! CUBIC sends until packets are lost, so it fills every queue. On a slow link that takes seconds, and requests and
-//! keep-alives wait behind the data. Here, a delay above [`QUEUE_DELAY_MAX_MS`] stops the growth of the window. If it
-//! lasts for a whole round trip, it counts as congestion, as in CoDel (RFC 8289, section 3.1).
+//! CUBIC sends until packets are lost, so it fills every queue. On a slow link that takes seconds,
+//! and requests and keep-alives wait behind the data. Here, a delay above [`QUEUE_DELAY_MAX_MS`]
+//! stops the growth of the window. If it lasts for a whole round trip, it counts as congestion, as
+//! in CoDel (RFC 8289, section 3.1).
 //!
-//! CUBIC counts packets. A large packet is reported to it as several datagrams, so that the window grows and shrinks as on any other connection. The window cannot shrink below a few large packets. If it needs to, large packets are abandoned on that path.
+//! CUBIC counts packets. A large packet is reported to it as several datagrams, so that the window
+//! grows and shrinks as on any other connection. The window cannot shrink below a few large
+//! packets. If it needs to, large packets are abandoned on that path.
 //!
-//! A closing connection gets an unlimited window. Otherwise the peer might never receive the close frame: quinn delays it while the window is full and data is waiting, but no longer processes the acknowledgements that would free the window (<https://github.com/quinn-rs/quinn/issues/2785>).
+//! A closing connection gets an unlimited window. Otherwise the peer might never receive the close
+//! frame: quinn delays it while the window is full and data is waiting, but no longer processes the
+//! acknowledgements that would free the window (<https://github.com/quinn-rs/quinn/issues/2785>).
 
 use super::pieces::DatagramSize;
 use crate::world::Scope;
@@ -29,7 +34,8 @@ const WINDOW_PACKETS_MIN: u64 = 6;
 const LARGE_WINDOW_BYTES_MIN: u64 = 48 * 1024;
 /// The maximum initial window of a large-packet connection.
 ///
-/// It is derived from the ordinary connection's window, which overestimates the path until the first loss.
+/// It is derived from the ordinary connection's window, which overestimates the path until the
+/// first loss.
 const FIRST_WINDOW_BYTES_MAX: u64 = 1024 * 1024;
 /// A path counts as lossy if a loss shrinks the window below this size.
 const CLEAN_WINDOW_BYTES: u64 = 2 * LARGE_WINDOW_BYTES_MIN;
@@ -39,7 +45,8 @@ const LOSSY_TIME: Duration = Duration::from_secs(5);
 const SETBACKS_MAX: u32 = 4;
 /// Large packets are abandoned if none is acknowledged for this long.
 ///
-/// QUIC's loss probes are large packets too, so QUIC alone may never detect that the path drops them.
+/// QUIC's loss probes are large packets too, so QUIC alone may never detect that the path drops
+/// them.
 const UNDELIVERED_TIME: Duration = Duration::from_millis(400);
 /// The window of a closing connection. It exceeds `u32::MAX`, which also disables quinn's pacing.
 const UNLIMITED_WINDOW_BYTES: u64 = 1 << 32;
@@ -65,15 +72,27 @@ pub(crate) struct LargePackets {
 impl LargePackets {
     /// Returns the parameters for a large-packet connection that takes over from `ordinary`.
     pub(crate) fn beside(ordinary: &quinn::Connection, datagrams: DatagramSize) -> LargePackets {
-        // Start with half of the ordinary connection's window. With the default window, the new connection would run into the queue that the ordinary one has filled, and leave slow start at once.
-        let first_window = (ordinary.stats().path.cwnd / 2).clamp(LARGE_WINDOW_BYTES_MIN, FIRST_WINDOW_BYTES_MAX);
-        LargePackets { datagrams, first_window, ordinary_bytes: controller(ordinary).in_flight, unfit: Arc::default() }
+        // Start with half of the ordinary connection's window. With the default window, the new
+        // connection would run into the queue that the ordinary one has filled, and leave slow
+        // start at once.
+        let first_window =
+            (ordinary.stats().path.cwnd / 2).clamp(LARGE_WINDOW_BYTES_MIN, FIRST_WINDOW_BYTES_MAX);
+        LargePackets {
+            datagrams,
+            first_window,
+            ordinary_bytes: controller(ordinary).in_flight,
+            unfit: Arc::default(),
+        }
     }
 }
 
 /// Returns a copy of a connection's congestion controller. The copy shares its atomic fields.
 fn controller(connection: &quinn::Connection) -> ShortQueueCubic {
-    *connection.congestion_state().into_any().downcast().expect("all connections have this controller")
+    *connection
+        .congestion_state()
+        .into_any()
+        .downcast()
+        .expect("all connections have this controller")
 }
 
 /// Closes a connection, and notifies the peer even if the congestion window is full.
@@ -132,7 +151,10 @@ impl ControllerFactory for ShortQueueFactory {
             cubic: cubic(now, mtu, self.large.as_ref().map(|large| large.first_window)),
             scope: self.scope.clone(),
             large: self.large.clone(),
-            closing: Closing { connection: Arc::default(), endpoint: self.is_endpoint_closed.clone() },
+            closing: Closing {
+                connection: Arc::default(),
+                endpoint: self.is_endpoint_closed.clone(),
+            },
             mtu,
             delayed_since: None,
             path: PathHistory::default(),
@@ -170,7 +192,8 @@ struct PathHistory {
     has_delivered: bool,
     /// The number of setbacks since the window last stayed large after a loss.
     ///
-    /// A setback is a loss that shrinks the window below its minimum, or that follows the previous loss without any large packet arriving in between.
+    /// A setback is a loss that shrinks the window below its minimum, or that follows the previous
+    /// loss without any large packet arriving in between.
     setbacks: u32,
     /// When this side began to wait for the next acknowledgement of a large packet.
     undelivered_since: Option<Instant>,
@@ -217,7 +240,9 @@ impl PathHistory {
 impl ShortQueueCubic {
     /// Returns true if this large-packet connection competes with a busy ordinary connection.
     fn shares_path(&self) -> bool {
-        self.large.as_ref().is_some_and(|large| large.ordinary_bytes.load(Ordering::Relaxed) >= LARGE_WINDOW_BYTES_MIN)
+        self.large.as_ref().is_some_and(|large| {
+            large.ordinary_bytes.load(Ordering::Relaxed) >= LARGE_WINDOW_BYTES_MIN
+        })
     }
 }
 
@@ -225,8 +250,10 @@ impl Controller for ShortQueueCubic {
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
         let Some(large) = &self.large else { return };
 
-        // Abandon large packets if none was acknowledged in time, unless this process was suspended meanwhile.
-        if let Some(since) = self.path.undelivered_since.take_if(|since| now >= *since + UNDELIVERED_TIME)
+        // Abandon large packets if none was acknowledged in time, unless this process was suspended
+        // meanwhile.
+        if let Some(since) =
+            self.path.undelivered_since.take_if(|since| now >= *since + UNDELIVERED_TIME)
             && !self.scope.stood_still_after(since.into())
         {
             large.unfit.notify_one();
@@ -238,7 +265,14 @@ impl Controller for ShortQueueCubic {
         }
     }
 
-    fn on_ack(&mut self, now: Instant, sent_at: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
+    fn on_ack(
+        &mut self,
+        now: Instant,
+        sent_at: Instant,
+        bytes: u64,
+        app_limited: bool,
+        rtt: &RttEstimator,
+    ) {
         let mtu = u64::from(self.mtu);
 
         if let Some(large) = &self.large {
@@ -251,8 +285,10 @@ impl Controller for ShortQueueCubic {
             }
         }
 
-        // Grow the window if the acknowledgement is on time, or if a suspension of this process explains the delay.
-        let is_late = now.saturating_duration_since(sent_at) > rtt.min() + Duration::from_millis(QUEUE_DELAY_MAX_MS);
+        // Grow the window if the acknowledgement is on time, or if a suspension of this process
+        // explains the delay.
+        let is_late = now.saturating_duration_since(sent_at)
+            > rtt.min() + Duration::from_millis(QUEUE_DELAY_MAX_MS);
         if !is_late || self.scope.stood_still_after(sent_at.into()) {
             self.delayed_since = None;
 
@@ -274,19 +310,27 @@ impl Controller for ShortQueueCubic {
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, _: bool, _: Option<u64>) {
         self.in_flight.store(in_flight, Ordering::Relaxed);
 
-        // Stop waiting once no large packet is in flight. The last packets of the handshake are never acknowledged.
+        // Stop waiting once no large packet is in flight. The last packets of the handshake are
+        // never acknowledged.
         if in_flight <= u64::from(self.mtu) {
             self.path.undelivered_since = None;
         }
 
-        // Re-enter slow start when the ordinary connection falls idle, to claim its bandwidth. Congestion avoidance would take seconds.
+        // Re-enter slow start when the ordinary connection falls idle, to claim its bandwidth.
+        // Congestion avoidance would take seconds.
         if self.has_yielded && !self.shares_path() {
             self.cubic = cubic(now, self.mtu, Some(self.cubic.window()));
             self.has_yielded = false;
         }
     }
 
-    fn on_congestion_event(&mut self, now: Instant, sent_at: Instant, is_persistent: bool, lost_bytes: u64) {
+    fn on_congestion_event(
+        &mut self,
+        now: Instant,
+        sent_at: Instant,
+        is_persistent: bool,
+        lost_bytes: u64,
+    ) {
         self.has_yielded |= self.shares_path();
         self.cubic.on_congestion_event(now, sent_at, is_persistent, lost_bytes);
 

@@ -46,7 +46,8 @@ pub struct InboundRequest {
     pub key_user: Option<String>,
     /// The UDP address of the sender.
     pub address: SocketAddr,
-    /// The cluster that the sender belongs to. Absent if the sender did not know it when it connected.
+    /// The cluster that the sender belongs to. Absent if the sender did not know it when it
+    /// connected.
     pub cluster: Option<ClusterIdentity>,
     /// The sender's incarnation, if it is a storage node that had registered when it connected.
     pub incarnation: Option<Incarnation>,
@@ -54,7 +55,8 @@ pub struct InboundRequest {
     pub class: ConnectionClass,
     /// The sender's software version.
     ///
-    /// The reply must not contain enum variants from a format level that the sender does not support.
+    /// The reply must not contain enum variants from a format level that the sender does not
+    /// support.
     pub build: Build,
     /// The service that the request is for.
     pub service: Service,
@@ -76,8 +78,8 @@ impl InboundRequest {
     /// Decodes the content of the request as type `R`.
     ///
     /// # Errors
-    /// [`Refusal::UnknownMethod`] if the service, method or version is not that of `R`; [`Refusal::Malformed`] if the
-    /// content is not a valid `R`.
+    /// [`Refusal::UnknownMethod`] if the service, method or version is not that of `R`;
+    /// [`Refusal::Malformed`] if the content is not a valid `R`.
     pub fn decode<R: Request>(&self) -> Result<R, Refusal> {
         if (self.service, self.method, self.version) != (R::SERVICE, R::METHOD, R::VERSION) {
             return Err(Refusal::UnknownMethod);

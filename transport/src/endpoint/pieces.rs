@@ -10,7 +10,8 @@
 //! | 2 | the size of the packet |
 //! | 4 | the packet's id: the end of its authentication tag, which is unpredictable |
 //!
-//! Pieces are not authenticated, but the reassembled packet is. A forged piece can therefore only cause the loss of one packet.
+//! Pieces are not authenticated, but the reassembled packet is. A forged piece can therefore only
+//! cause the loss of one packet.
 //!
 //! [ADR 0062]: ../../../docs/adr/0062-large-packets.md
 
@@ -20,7 +21,8 @@ use std::ops::RangeInclusive;
 
 /// The first byte of every piece.
 ///
-/// No QUIC packet starts with it: they all have one of the two highest bits set (RFC 9000, section 17).
+/// No QUIC packet starts with it: they all have one of the two highest bits set (RFC 9000, section
+/// 17).
 const MARKER: u8 = 0x1D;
 const HEADER_BYTES: usize = 10;
 /// The maximum size of a packet that is sent in pieces, in bytes.
@@ -97,7 +99,8 @@ struct Piece<'a> {
 impl Piece<'_> {
     /// Parses a datagram made by [`DatagramSize::cut`]. Returns `None` if it is malformed.
     fn decode(datagram: &[u8]) -> Option<Piece<'_>> {
-        let (&[_, index, d0, d1, p0, p1, id @ ..], content) = datagram.split_first_chunk::<HEADER_BYTES>()?;
+        let (&[_, index, d0, d1, p0, p1, id @ ..], content) =
+            datagram.split_first_chunk::<HEADER_BYTES>()?;
         let datagrams = DatagramSize::new(u16::from_be_bytes([d0, d1]))?;
         let bytes = u16::from_be_bytes([p0, p1]);
 
@@ -171,7 +174,8 @@ pub(super) struct Joiner {
 impl Joiner {
     /// Consumes the pieces in a batch of received datagrams.
     ///
-    /// Moves the ordinary datagrams to the front of the buffer, and returns their total length. Each datagram but the last has `arrival.stride` bytes.
+    /// Moves the ordinary datagrams to the front of the buffer, and returns their total length.
+    /// Each datagram but the last has `arrival.stride` bytes.
     pub(super) fn take_pieces(&mut self, datagrams: &mut [u8], arrival: &RecvMeta) -> usize {
         let mut ordinary_bytes = 0;
         let stride = arrival.stride.max(1);
@@ -195,7 +199,9 @@ impl Joiner {
     fn add(&mut self, piece: &Piece<'_>, arrival: &RecvMeta) {
         let is_from_peer = |packet: &JoinedPacket| packet.arrival.addr == arrival.addr;
 
-        if let Some(index) = self.open.iter().rposition(|packet| packet.label == piece.label && is_from_peer(packet)) {
+        if let Some(index) =
+            self.open.iter().rposition(|packet| packet.label == piece.label && is_from_peer(packet))
+        {
             self.open[index].add(piece, arrival.ecn);
             if self.open[index].missing == 0 {
                 self.complete.extend(self.open.remove(index));
@@ -211,7 +217,8 @@ impl Joiner {
         }
 
         // Evict the oldest incomplete packet if this peer, or the whole socket, is at its limit.
-        let mut newest_first = self.open.iter().enumerate().rev().filter(|(_, packet)| is_from_peer(packet));
+        let mut newest_first =
+            self.open.iter().enumerate().rev().filter(|(_, packet)| is_from_peer(packet));
         if let Some((index, _)) = newest_first.nth(OPEN_PER_PEER_MAX - 1) {
             self.open.remove(index);
         } else if self.open.len() == OPEN_MAX {

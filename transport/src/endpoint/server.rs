@@ -1,8 +1,9 @@
-//! Accepts incoming connections, checks the identity of each peer, and receives the request on each stream.
+//! Accepts incoming connections, checks the identity of each peer, and receives the request on each
+//! stream.
 //!
-//! There are limits for handshakes, connections, client connections, streams per connection, the memory for requests,
-//! and the time of each step. Input that is malformed or beyond a limit is refused and counted. It can close only its
-//! own connection.
+//! There are limits for handshakes, connections, client connections, streams per connection, the
+//! memory for requests, and the time of each step. Input that is malformed or beyond a limit is
+//! refused and counted. It can close only its own connection.
 
 use super::config::streams_max;
 use super::congestion::{LargePackets, suits_large_packets};
@@ -58,13 +59,16 @@ struct ServerLimits {
 
 impl ServerLimits {
     fn new(settings: &EndpointSettings) -> ServerLimits {
-        let semaphore = |permits: usize| Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
+        let semaphore =
+            |permits: usize| Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
 
         ServerLimits {
             handshakes: semaphore(settings.handshakes_max),
             connections: semaphore(settings.connections_max),
             clients: semaphore(settings.client_connections_max),
-            client_shares: ClientShares::new(settings.client_connections_max - settings.client_connections_max / 4),
+            client_shares: ClientShares::new(
+                settings.client_connections_max - settings.client_connections_max / 4,
+            ),
             nodes: Mutex::default(),
             request_bytes: semaphore(settings.request_bytes_max),
             announced: Mutex::default(),
@@ -72,8 +76,13 @@ impl ServerLimits {
     }
 
     /// Returns the peer's ordinary connection if the peer may also open a large-packet one.
-    fn admit_large_packets(&self, address: SocketAddr, settings: &EndpointSettings) -> Option<PeerConnection> {
-        // Large packets only save CPU time, so refuse them once half of the allowed connections are in use.
+    fn admit_large_packets(
+        &self,
+        address: SocketAddr,
+        settings: &EndpointSettings,
+    ) -> Option<PeerConnection> {
+        // Large packets only save CPU time, so refuse them once half of the allowed connections are
+        // in use.
         let has_capacity = self.connections.available_permits() > settings.connections_max / 2
             && self.clients.available_permits() > settings.client_connections_max / 2;
         let ordinary = self.announced.lock().get(&address).and_then(WeakConnection::upgrade)?;
@@ -82,8 +91,13 @@ impl ServerLimits {
     }
 
     /// Takes a handshake permit. Only known nodes may take the reserved permits.
-    fn admit_handshake(&self, ip: IpAddr, has_unreserved_permits: bool) -> Option<OwnedSemaphorePermit> {
-        let is_eligible = has_unreserved_permits || self.nodes.lock().values().any(|node_ip| *node_ip == ip);
+    fn admit_handshake(
+        &self,
+        ip: IpAddr,
+        has_unreserved_permits: bool,
+    ) -> Option<OwnedSemaphorePermit> {
+        let is_eligible =
+            has_unreserved_permits || self.nodes.lock().values().any(|node_ip| *node_ip == ip);
         if !is_eligible {
             return None;
         }
@@ -129,7 +143,8 @@ impl RejectedRequest {
 
 impl From<CallError> for RejectedRequest {
     fn from(error: CallError) -> RejectedRequest {
-        let rejection = if error == CallError::TimedOut { Rejection::Timeout } else { Rejection::Malformed };
+        let rejection =
+            if error == CallError::TimedOut { Rejection::Timeout } else { Rejection::Malformed };
         RejectedRequest { rejection, refusal: None }
     }
 }
@@ -150,7 +165,9 @@ pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
         let large = match pieces_of(incoming.remote_address()) {
             None => None,
             Some(datagrams) => match limits.admit_large_packets(address, settings) {
-                Some(ordinary) if !is_busy => Some(LargePackets::beside(ordinary.quic(), datagrams)),
+                Some(ordinary) if !is_busy => {
+                    Some(LargePackets::beside(ordinary.quic(), datagrams))
+                }
                 _ => {
                     incoming.refuse();
                     continue;
@@ -159,12 +176,14 @@ pub(super) async fn serve(shared: Arc<Shared>, dispatch: Arc<dyn Dispatch>) {
         };
 
         if is_busy && !incoming.remote_address_validated() {
-            // Make the peer prove its address first, with a stateless retry (RFC 9000, section 8.1.2).
+            // Make the peer prove its address first, with a stateless retry (RFC 9000, section
+            // 8.1.2).
             let _ = incoming.retry();
             continue;
         }
 
-        let handshake = limits.admit_handshake(address.ip(), free_handshakes > quarter_of_handshakes);
+        let handshake =
+            limits.admit_handshake(address.ip(), free_handshakes > quarter_of_handshakes);
         let connection_permit = limits.connections.clone().try_acquire_owned();
         let (Some(handshake), Ok(connection_permit)) = (handshake, connection_permit) else {
             shared.rejections.add(Rejection::Connection);
@@ -198,7 +217,8 @@ async fn serve_connection(
 
     // The TLS handshake and the exchange of hellos share one timeout.
     let stopwatch = scope.stopwatch();
-    let tls_outcome = scope.timeout(HELLO_WAIT, async { incoming.accept_with(config)?.await }).await;
+    let tls_outcome =
+        scope.timeout(HELLO_WAIT, async { incoming.accept_with(config)?.await }).await;
     let quic = match tls_outcome.unwrap_or(Err(ConnectionError::TimedOut)) {
         Ok(quic) => quic,
         Err(error) => {
@@ -208,7 +228,9 @@ async fn serve_connection(
     };
 
     let connection = PeerConnection::new(quic.clone(), scope.clone());
-    let greeting = scope.timeout(HELLO_WAIT.saturating_sub(stopwatch.elapsed()), greet(&shared, &connection)).await;
+    let greeting = scope
+        .timeout(HELLO_WAIT.saturating_sub(stopwatch.elapsed()), greet(&shared, &connection))
+        .await;
     drop(stopwatch);
     let (PeerCertificate { peer, key, signed_after, .. }, hello) =
         match greeting.unwrap_or(Err(UnreachableReason::Hello(Refusal::DeadlineExceeded))) {
@@ -221,8 +243,11 @@ async fn serve_connection(
         };
 
     // A client needs two permits: one from the pool for all clients, and one from its own share.
-    let client_permit =
-        if peer.role.is_client() { limits.clients.clone().try_acquire_owned().map(Some) } else { Ok(None) };
+    let client_permit = if peer.role.is_client() {
+        limits.clients.clone().try_acquire_owned().map(Some)
+    } else {
+        Ok(None)
+    };
     let share_permit = limits.client_shares.of(&peer).map(Semaphore::try_acquire_owned).transpose();
     let (Ok(_client_permit), Ok(_share_permit)) = (client_permit, share_permit) else {
         shared.rejections.add(Rejection::Connection);
@@ -252,7 +277,8 @@ async fn serve_connection(
         scope.spawn_request(close_when_unfit).owned()
     });
 
-    let session = Arc::new(Session { shared, limits, dispatch, peer, key, signed_after, address, hello });
+    let session =
+        Arc::new(Session { shared, limits, dispatch, peer, key, signed_after, address, hello });
     let close_reason = accept_streams(&session, &connection).await;
 
     // Forget this connection, unless a newer one from the same address has replaced it.
@@ -280,7 +306,10 @@ async fn accept_streams(session: &Arc<Session>, connection: &PeerConnection) -> 
 }
 
 /// Checks the peer's certificate and hello (the first message), and replies with the local hello.
-async fn greet(shared: &Shared, connection: &PeerConnection) -> Result<(PeerCertificate, Hello), UnreachableReason> {
+async fn greet(
+    shared: &Shared,
+    connection: &PeerConnection,
+) -> Result<(PeerCertificate, Hello), UnreachableReason> {
     let quic = connection.quic();
     let mut certificate = identify(shared, connection)?;
 
@@ -294,12 +323,18 @@ async fn greet(shared: &Shared, connection: &PeerConnection) -> Result<(PeerCert
 
     let loss_reason = || UnreachableReason::of_lost(quic);
     let streams = quic.accept_bi().await.map_err(|_| loss_reason())?;
-    let mut exchange = Exchange::new(connection, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
+    let mut exchange =
+        Exchange::new(connection, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
     let mut peer_hello = receive_hello(&mut exchange, quic).await?;
 
     if peer_hello.only_renews {
-        // Identify the peer only by its key. The role and name could have been forged with a revoked issuer's key.
-        certificate.peer = PeerIdentity { role: Role::Joiner, name: certificate.key.to_string(), ..certificate.peer };
+        // Identify the peer only by its key. The role and name could have been forged with a
+        // revoked issuer's key.
+        certificate.peer = PeerIdentity {
+            role: Role::Joiner,
+            name: certificate.key.to_string(),
+            ..certificate.peer
+        };
         peer_hello.role = Role::Joiner;
         peer_hello.node = None;
         peer_hello.incarnation = None;
@@ -315,7 +350,9 @@ async fn greet(shared: &Shared, connection: &PeerConnection) -> Result<(PeerCert
     }
 
     let local_hello = shared.hello(peer_hello.class);
-    shared.check_hello(&peer_hello, &local_hello, &certificate.peer).map_err(UnreachableReason::Hello)?;
+    shared
+        .check_hello(&peer_hello, &local_hello, &certificate.peer)
+        .map_err(UnreachableReason::Hello)?;
     connection.handle_hellos(shared, &local_hello, &peer_hello);
 
     exchange.reply(&local_hello).await.map_err(|_| loss_reason())?;
@@ -340,10 +377,11 @@ fn log_end(address: SocketAddr, peer: Option<&PeerIdentity>, reason: &Unreachabl
 
 /// Receives one request and passes it to the [`Dispatch`], or refuses the request.
 async fn serve_stream(session: Arc<Session>, mut exchange: Exchange) {
-    let ReceivedRequest { header, service, message, permit } = match receive_request(&session, &mut exchange).await {
-        Ok(request) => request,
-        Err(error) => return reject_request(&session, exchange, error).await,
-    };
+    let ReceivedRequest { header, service, message, permit } =
+        match receive_request(&session, &mut exchange).await {
+            Ok(request) => request,
+            Err(error) => return reject_request(&session, exchange, error).await,
+        };
 
     let timeout = Duration::from_millis(u64::from(header.deadline_ms)).min(DEADLINE_MAX);
     let deadline = Instant::now() + timeout;
@@ -383,10 +421,13 @@ async fn reject_request(session: &Session, exchange: Exchange, request: Rejected
 }
 
 /// Receives a request's header and message, within the limits for size, memory and time.
-async fn receive_request(session: &Session, exchange: &mut Exchange) -> Result<ReceivedRequest, RejectedRequest> {
+async fn receive_request(
+    session: &Session,
+    exchange: &mut Exchange,
+) -> Result<ReceivedRequest, RejectedRequest> {
     let header = exchange.receive.receive_array().await?.ok_or(CallError::Broken)?;
-    let header =
-        RequestHeader::decode(header).map_err(|refusal| RejectedRequest::refused(Rejection::Malformed, refusal))?;
+    let header = RequestHeader::decode(header)
+        .map_err(|refusal| RejectedRequest::refused(Rejection::Malformed, refusal))?;
     let Some(service) = Service::from_number(header.service) else {
         return Err(RejectedRequest::refused(Rejection::UnknownService, Refusal::UnknownMethod));
     };
@@ -398,7 +439,8 @@ async fn receive_request(session: &Session, exchange: &mut Exchange) -> Result<R
     exchange.set_message_max(message_max);
 
     // Reserve memory for the message before reading it.
-    let Ok(permit) = session.limits.request_bytes.clone().try_acquire_many_owned(header.length) else {
+    let Ok(permit) = session.limits.request_bytes.clone().try_acquire_many_owned(header.length)
+    else {
         return Err(RejectedRequest::refused(Rejection::Memory, Refusal::Overloaded));
     };
 

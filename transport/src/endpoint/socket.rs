@@ -1,11 +1,15 @@
 //! The UDP socket that the QUIC library quinn uses.
 //!
-//! It cuts and reassembles large packets, splits sends that are too large for the kernel, and counts the bytes.
+//! It cuts and reassembles large packets, splits sends that are too large for the kernel, and
+//! counts the bytes.
 //!
-//! The socket must know whether a connection sends [pieces](super::pieces), but quinn passes it only the peer's address. So the socket presents all addresses as IPv6, and stores the datagram size for pieces in the flow label. The label never reaches the network.
+//! The socket must know whether a connection sends [pieces](super::pieces), but quinn passes it
+//! only the peer's address. So the socket presents all addresses as IPv6, and stores the datagram
+//! size for pieces in the flow label. The label never reaches the network.
 //!
-//! quinn puts up to ten packets into one send. With packets above 6553 bytes, that exceeds the kernel's limit of 64 KiB. quinn
-//! would ignore the error, lose the packets and send only small packets for a minute.
+//! quinn puts up to ten packets into one send. With packets above 6553 bytes, that exceeds the
+//! kernel's limit of 64 KiB. quinn would ignore the error, lose the packets and send only small
+//! packets for a minute.
 
 use super::EndpointSettings;
 use super::pieces::{DatagramSize, Joiner};
@@ -21,7 +25,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
-/// The maximum number of bytes that the kernel accepts in one send: 64 KiB − 1, minus the headers of IPv4 and UDP.
+/// The maximum number of bytes that the kernel accepts in one send: 64 KiB − 1, minus the headers
+/// of IPv4 and UDP.
 pub(super) const SEND_BYTES_MAX: usize = 65_507;
 /// The maximum number of interrupted sends to remember.
 ///
@@ -34,8 +39,12 @@ const INTERRUPTED_MAX: usize = 64;
 pub(crate) fn quic_address(peer: SocketAddr, pieces: Option<DatagramSize>) -> SocketAddr {
     let flow_label = pieces.map_or(0, |size| size.bytes().into());
     match peer {
-        SocketAddr::V4(peer) => SocketAddrV6::new(peer.ip().to_ipv6_mapped(), peer.port(), flow_label, 0),
-        SocketAddr::V6(peer) => SocketAddrV6::new(*peer.ip(), peer.port(), flow_label, peer.scope_id()),
+        SocketAddr::V4(peer) => {
+            SocketAddrV6::new(peer.ip().to_ipv6_mapped(), peer.port(), flow_label, 0)
+        }
+        SocketAddr::V6(peer) => {
+            SocketAddrV6::new(*peer.ip(), peer.port(), flow_label, peer.scope_id())
+        }
     }
     .into()
 }
@@ -79,7 +88,10 @@ struct InterruptedSend {
 }
 
 impl PacketSocket {
-    pub(super) fn new(socket: Arc<dyn AsyncUdpSocket>, settings: &EndpointSettings) -> io::Result<PacketSocket> {
+    pub(super) fn new(
+        socket: Arc<dyn AsyncUdpSocket>,
+        settings: &EndpointSettings,
+    ) -> io::Result<PacketSocket> {
         Ok(PacketSocket {
             address: socket.local_addr()?,
             socket,
@@ -100,9 +112,15 @@ impl PacketSocket {
     }
 
     /// Sends `contents` as datagrams of `datagram_bytes` each, in one system call.
-    fn send(&self, transmit: &Transmit<'_>, contents: &[u8], datagram_bytes: usize) -> io::Result<()> {
+    fn send(
+        &self,
+        transmit: &Transmit<'_>,
+        contents: &[u8],
+        datagram_bytes: usize,
+    ) -> io::Result<()> {
         let destination = self.peer_address(transmit.destination);
-        let segment_size = if contents.len() > datagram_bytes { Some(datagram_bytes) } else { None };
+        let segment_size =
+            if contents.len() > datagram_bytes { Some(datagram_bytes) } else { None };
 
         self.socket.try_send(&Transmit { destination, contents, segment_size, ..*transmit })?;
         self.traffic.sent.fetch_add(contents.len() as u64, Ordering::Relaxed);
@@ -112,7 +130,12 @@ impl PacketSocket {
     /// Sends each packet as one datagram.
     ///
     /// Resumes after the first `datagrams_sent` datagrams, and advances that counter.
-    fn send_whole(&self, transmit: &Transmit<'_>, packet_bytes: usize, datagrams_sent: &mut usize) -> io::Result<()> {
+    fn send_whole(
+        &self,
+        transmit: &Transmit<'_>,
+        packet_bytes: usize,
+        datagrams_sent: &mut usize,
+    ) -> io::Result<()> {
         let packets_per_call = (SEND_BYTES_MAX / packet_bytes).max(1);
         let rest = transmit.contents.get(*datagrams_sent * packet_bytes..).unwrap_or_default();
 
@@ -135,23 +158,30 @@ impl PacketSocket {
         datagrams_sent: &mut usize,
     ) -> io::Result<()> {
         let datagram_bytes = usize::from(size.bytes());
-        let pieces_per_call = (SEND_BYTES_MAX / datagram_bytes).min(self.socket.max_transmit_segments());
-        let mut pieces =
-            transmit.contents.chunks(packet_bytes).flat_map(|packet| size.cut(packet)).skip(*datagrams_sent);
+        let pieces_per_call =
+            (SEND_BYTES_MAX / datagram_bytes).min(self.socket.max_transmit_segments());
+        let mut pieces = transmit
+            .contents
+            .chunks(packet_bytes)
+            .flat_map(|packet| size.cut(packet))
+            .skip(*datagrams_sent);
 
         loop {
             buffer.clear();
             for (header, content) in pieces.by_ref().take(pieces_per_call) {
                 buffer.extend_from_slice(&header);
                 buffer.extend_from_slice(content);
-                // End the batch after a short piece: the kernel allows only the last datagram to be shorter.
+                // End the batch after a short piece: the kernel allows only the last datagram to be
+                // shorter.
                 if header.len() + content.len() < datagram_bytes {
                     break;
                 }
             }
 
             if buffer.is_empty() {
-                self.large_traffic.sent.fetch_add(transmit.contents.len() as u64, Ordering::Relaxed);
+                self.large_traffic
+                    .sent
+                    .fetch_add(transmit.contents.len() as u64, Ordering::Relaxed);
                 return Ok(());
             }
 
@@ -177,7 +207,9 @@ impl AsyncUdpSocket for PacketSocket {
 
         let packet_bytes = transmit.segment_size.unwrap_or(transmit.contents.len()).max(1);
         let outcome = match pieces_of(transmit.destination) {
-            Some(size) => self.send_pieces(transmit, packet_bytes, size, buffer, &mut datagrams_sent),
+            Some(size) => {
+                self.send_pieces(transmit, packet_bytes, size, buffer, &mut datagrams_sent)
+            }
             None => self.send_whole(transmit, packet_bytes, &mut datagrams_sent),
         };
 
@@ -213,7 +245,8 @@ impl AsyncUdpSocket for PacketSocket {
 
         let Some(joiner) = &mut joiner else { return Poll::Ready(Ok(count)) };
 
-        // Deliver reassembled packets in the buffers that are unused or held only pieces. quinn skips buffers that stay empty.
+        // Deliver reassembled packets in the buffers that are unused or held only pieces. quinn
+        // skips buffers that stay empty.
         for (index, (buffer, arrival)) in buffers.iter_mut().zip(arrivals).enumerate() {
             let is_occupied = index < count && arrival.len > 0;
             if is_occupied {
@@ -241,8 +274,11 @@ impl AsyncUdpSocket for PacketSocket {
     }
 
     fn max_receive_segments(&self) -> usize {
-        // Cap the receive buffers at the 64 KiB that the kernel can coalesce. quinn sizes each for this many maximum-size packets.
-        self.socket.max_receive_segments().min(usize::from(u16::MAX.div_ceil(self.packet_bytes_max)))
+        // Cap the receive buffers at the 64 KiB that the kernel can coalesce. quinn sizes each for
+        // this many maximum-size packets.
+        self.socket
+            .max_receive_segments()
+            .min(usize::from(u16::MAX.div_ceil(self.packet_bytes_max)))
     }
 
     fn may_fragment(&self) -> bool {
@@ -301,12 +337,24 @@ pub(super) mod tests {
     /// Returns the system calls that one send causes.
     ///
     /// Also checks that they are the same wherever a full socket interrupts the send.
-    fn sends(bytes: usize, segment_size: Option<usize>, pieces: Option<u16>) -> Vec<(usize, Option<usize>)> {
-        let destination = quic_address((Ipv4Addr::LOCALHOST, 2).into(), pieces.and_then(DatagramSize::new));
-        let transmit = Transmit { destination, ecn: None, contents: &vec![0; bytes], segment_size, src_ip: None };
+    fn sends(
+        bytes: usize,
+        segment_size: Option<usize>,
+        pieces: Option<u16>,
+    ) -> Vec<(usize, Option<usize>)> {
+        let destination =
+            quic_address((Ipv4Addr::LOCALHOST, 2).into(), pieces.and_then(DatagramSize::new));
+        let transmit = Transmit {
+            destination,
+            ecn: None,
+            contents: &vec![0; bytes],
+            segment_size,
+            src_ip: None,
+        };
 
         let interrupted_after = |calls| {
-            let recorder = Arc::new(Recorder { sends: Mutex::default(), capacity: AtomicUsize::new(calls) });
+            let recorder =
+                Arc::new(Recorder { sends: Mutex::default(), capacity: AtomicUsize::new(calls) });
             let socket = PacketSocket::new(recorder.clone(), &EndpointSettings::default()).unwrap();
             if socket.try_send(&transmit).is_err() {
                 recorder.capacity.store(0, Ordering::Relaxed);
@@ -314,7 +362,10 @@ pub(super) mod tests {
             }
 
             let sends = recorder.sends.lock().clone();
-            assert_eq!(socket.traffic.bytes(), (sends.iter().map(|(bytes, _)| *bytes as u64).sum(), 0));
+            assert_eq!(
+                socket.traffic.bytes(),
+                (sends.iter().map(|(bytes, _)| *bytes as u64).sum(), 0)
+            );
             sends
         };
 
@@ -327,8 +378,14 @@ pub(super) mod tests {
 
     #[test]
     fn an_oversized_send_is_split_between_packets() {
-        assert_eq!(sends(10 * 9000, Some(9000), None), [(63_000, Some(9000)), (27_000, Some(9000))]);
-        assert_eq!(sends(5 * 16_000 + 7, Some(16_000), None), [(64_000, Some(16_000)), (16_007, Some(16_000))]);
+        assert_eq!(
+            sends(10 * 9000, Some(9000), None),
+            [(63_000, Some(9000)), (27_000, Some(9000))]
+        );
+        assert_eq!(
+            sends(5 * 16_000 + 7, Some(16_000), None),
+            [(64_000, Some(16_000)), (16_007, Some(16_000))]
+        );
     }
 
     #[test]
@@ -342,7 +399,10 @@ pub(super) mod tests {
         let size = Some(1472);
         let full = (44 * 1472, Some(1472));
 
-        assert_eq!(sends(9 * 14_620 + 30, Some(14_620), Some(1472)), [full, full, (2 * 1472 + 40, size)]);
+        assert_eq!(
+            sends(9 * 14_620 + 30, Some(14_620), Some(1472)),
+            [full, full, (2 * 1472 + 40, size)]
+        );
         assert_eq!(sends(2 * 2000, Some(2000), Some(1472)), [(2020, size); 2]);
         assert_eq!(sends(30, None, Some(1472)), [(40, None)]);
     }

@@ -15,15 +15,22 @@ use tokio::time::Instant;
 /// Opens a bare QUIC connection and exchanges hellos, so that a test can send any bytes.
 async fn raw_connection(from: &Endpoint, to: &Destination) -> quinn::Connection {
     let config = from.shared.configs.client(ConnectionClass::Control, to.address, None);
-    let connection = from.shared.quinn.connect_with(config, to.address, "dfs").unwrap().await.unwrap();
+    let connection =
+        from.shared.quinn.connect_with(config, to.address, "dfs").unwrap().await.unwrap();
 
-    let hello = encode_frame(FrameKind::Message, &from.shared.hello(ConnectionClass::Control), 4096).unwrap();
+    let hello =
+        encode_frame(FrameKind::Message, &from.shared.hello(ConnectionClass::Control), 4096)
+            .unwrap();
     assert!(!ask(&connection, &hello, true).await.unwrap().is_empty());
     connection
 }
 
 /// Sends `bytes` on a new stream, and returns the bytes of the response.
-async fn ask(connection: &quinn::Connection, bytes: &[u8], finish: bool) -> Result<Vec<u8>, quinn::ReadToEndError> {
+async fn ask(
+    connection: &quinn::Connection,
+    bytes: &[u8],
+    finish: bool,
+) -> Result<Vec<u8>, quinn::ReadToEndError> {
     let (mut send, mut receive) = connection.open_bi().await.unwrap();
 
     // The write fails if the server has already refused the request.
@@ -37,7 +44,13 @@ async fn ask(connection: &quinn::Connection, bytes: &[u8], finish: bool) -> Resu
 
 /// Returns a valid header for an [`Echo`] request.
 fn header() -> RequestHeader {
-    RequestHeader { service: Service::Node as u8, method: Echo::METHOD, version: 1, deadline_ms: 5000, length: 0 }
+    RequestHeader {
+        service: Service::Node as u8,
+        method: Echo::METHOD,
+        version: 1,
+        deadline_ms: 5000,
+        length: 0,
+    }
 }
 
 /// Returns the frame in which a server sends `refusal`.
@@ -53,7 +66,10 @@ async fn a_call_returns_the_reply() {
 
     for size in [0, 1, 1000, 100_000, MESSAGE_BYTES_MAX - 3] {
         let request = Echo(vec![7; size]);
-        let reply = client.peers().call(&storage(1, &server), ConnectionClass::Control, &request, within(10)).await;
+        let reply = client
+            .peers()
+            .call(&storage(1, &server), ConnectionClass::Control, &request, within(10))
+            .await;
         assert!(reply == Ok(request), "{size} bytes");
     }
 
@@ -71,7 +87,10 @@ async fn a_call_returns_the_refusal() {
     });
     let client = fixture.endpoint(Role::Client, "alice");
 
-    let outcome = client.peers().call(&storage(1, &server), ConnectionClass::Control, &Echo(vec![]), within(5)).await;
+    let outcome = client
+        .peers()
+        .call(&storage(1, &server), ConnectionClass::Control, &Echo(vec![]), within(5))
+        .await;
     assert_eq!(outcome, Err(CallError::Refused(refusal)));
 }
 
@@ -94,14 +113,22 @@ async fn the_dispatch_receives_the_identity_of_the_sender() {
     client.set_cluster(ClusterId(5).into());
     client.set_incarnation(Incarnation(9));
 
-    let to = Destination { address: server.local_address().unwrap(), role: Role::Metadata, node: None };
-    let _exchange = client.peers().open(&to, ConnectionClass::Bulk, &Echo(vec![1]), within(5)).await.unwrap();
+    let to =
+        Destination { address: server.local_address().unwrap(), role: Role::Metadata, node: None };
+    let _exchange =
+        client.peers().open(&to, ConnectionClass::Bulk, &Echo(vec![1]), within(5)).await.unwrap();
     eventually("the request arrives", || witness.0.lock().is_some()).await;
 
     let inbound = witness.0.lock().take().unwrap();
     assert_eq!(inbound.peer.to_string(), "storage 42");
-    assert_eq!((inbound.cluster, inbound.incarnation), (Some(ClusterId(5).into()), Some(Incarnation(9))));
-    assert_eq!((inbound.class, inbound.service, inbound.method), (ConnectionClass::Bulk, Service::Node, Echo::METHOD));
+    assert_eq!(
+        (inbound.cluster, inbound.incarnation),
+        (Some(ClusterId(5).into()), Some(Incarnation(9)))
+    );
+    assert_eq!(
+        (inbound.class, inbound.service, inbound.method),
+        (ConnectionClass::Bulk, Service::Node, Echo::METHOD)
+    );
     assert_eq!(inbound.address, client.local_address().unwrap());
     assert_eq!(inbound.decode::<Echo>(), Ok(Echo(vec![1])));
     assert_eq!(inbound.decode::<Newer>(), Err(Refusal::UnknownMethod));
@@ -185,11 +212,15 @@ async fn the_server_survives_any_bytes() {
                 bytes[index] ^= noise[1];
             }
         }
-        let _ = tokio::time::timeout(Duration::from_millis(100), ask(&connection, &bytes, true)).await;
+        let _ =
+            tokio::time::timeout(Duration::from_millis(100), ask(&connection, &bytes, true)).await;
     }
 
     let request = Echo(vec![1]);
-    assert_eq!(client.peers().call(&to, ConnectionClass::Control, &request, within(5)).await, Ok(request));
+    assert_eq!(
+        client.peers().call(&to, ConnectionClass::Control, &request, within(5)).await,
+        Ok(request)
+    );
     assert!(server.rejected(Rejection::Malformed) > 50);
 }
 
@@ -209,7 +240,8 @@ async fn an_invalid_hello_ends_the_connection() {
 
     for (index, hello) in hellos.into_iter().enumerate() {
         let config = client.shared.configs.client(ConnectionClass::Control, to.address, None);
-        let connection = client.shared.quinn.connect_with(config, to.address, "dfs").unwrap().await.unwrap();
+        let connection =
+            client.shared.quinn.connect_with(config, to.address, "dfs").unwrap().await.unwrap();
         assert!(ask(&connection, &hello, true).await.is_err());
         eventually("the connection ends", || connection.close_reason().is_some()).await;
         assert_eq!(server.rejected(Rejection::Hello), index as u64 + 1);
@@ -219,8 +251,10 @@ async fn an_invalid_hello_ends_the_connection() {
 #[tokio::test]
 async fn connections_and_messages_beyond_the_bounds_are_refused() {
     let fixture = Fixture::new();
-    let settings = EndpointSettings { client_connections_max: 1, request_bytes_max: 2000, ..loopback() };
-    let server = Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap();
+    let settings =
+        EndpointSettings { client_connections_max: 1, request_bytes_max: 2000, ..loopback() };
+    let server =
+        Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap();
     serve(&fixture.world, &server, echo);
     let to = storage(1, &server);
     let first = fixture.endpoint(Role::Client, "alice");
@@ -239,7 +273,10 @@ async fn connections_and_messages_beyond_the_bounds_are_refused() {
     let node = fixture.endpoint(Role::Storage, "2");
     assert!(call(&node, 10).await.is_ok(), "clients do not use up the connections of nodes");
 
-    assert_eq!([Rejection::Connection, Rejection::Memory].map(|rejection| server.rejected(rejection)), [1, 1]);
+    assert_eq!(
+        [Rejection::Connection, Rejection::Memory].map(|rejection| server.rejected(rejection)),
+        [1, 1]
+    );
 }
 
 #[tokio::test]
@@ -251,10 +288,14 @@ async fn packets_grow_to_the_mtu_of_the_path() {
         exchange.reply(&Echo(vec![])).await.unwrap();
     });
     let client = fixture.endpoint(Role::Client, "alice");
-    let connection = client.peers().connection(&storage(1, &server), ConnectionClass::Bulk).await.unwrap();
+    let connection =
+        client.peers().connection(&storage(1, &server), ConnectionClass::Bulk).await.unwrap();
 
-    let mut exchange =
-        client.peers().open(&storage(1, &server), ConnectionClass::Bulk, &Echo(vec![]), within(60)).await.unwrap();
+    let mut exchange = client
+        .peers()
+        .open(&storage(1, &server), ConnectionClass::Bulk, &Echo(vec![]), within(60))
+        .await
+        .unwrap();
     let part = Bytes::from(vec![0; 1 << 20]);
     for _ in 0..64 {
         exchange.send_payload(part.clone()).await.unwrap();
@@ -273,7 +314,10 @@ async fn an_endpoint_that_does_not_serve_does_not_respond() {
     let client = fixture.endpoint(Role::Client, "alice");
 
     let deadline = Instant::now() + Duration::from_millis(300);
-    let outcome = client.peers().call(&storage(1, &idle), ConnectionClass::Control, &Echo(vec![]), deadline).await;
+    let outcome = client
+        .peers()
+        .call(&storage(1, &idle), ConnectionClass::Control, &Echo(vec![]), deadline)
+        .await;
     assert_eq!(outcome, Err(CallError::Unreachable(UnreachableReason::Silent)));
 }
 
@@ -282,26 +326,40 @@ async fn impossible_settings_are_refused() {
     let fixture = Fixture::new();
     let other_server = fixture.echo_server(1);
     let bind = |settings| {
-        Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap_err().to_string()
+        Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings)
+            .unwrap_err()
+            .to_string()
     };
 
-    assert!(bind(EndpointSettings { max_udp_payload: 100, ..loopback() }).contains("between 1200 and 65527"));
+    assert!(
+        bind(EndpointSettings { max_udp_payload: 100, ..loopback() })
+            .contains("between 1200 and 65527")
+    );
     let listen = other_server.local_address().unwrap();
-    assert!(bind(EndpointSettings { listen, ..loopback() }).starts_with(&format!("cannot listen on {listen}: ")));
+    assert!(
+        bind(EndpointSettings { listen, ..loopback() })
+            .starts_with(&format!("cannot listen on {listen}: "))
+    );
 }
 
 #[tokio::test]
 async fn one_client_cannot_take_all_connections() {
     let fixture = Fixture::new();
     let settings = EndpointSettings { client_connections_max: 4, ..loopback() };
-    let server = Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap();
+    let server =
+        Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap();
     serve(&fixture.world, &server, echo);
-    let clients = ["alice", "alice", "alice", "alice", "bob"].map(|name| fixture.endpoint(Role::Client, name));
+    let clients = ["alice", "alice", "alice", "alice", "bob"]
+        .map(|name| fixture.endpoint(Role::Client, name));
 
     let mut served = Vec::new();
     for client in &clients {
         served.push(
-            client.peers().call(&storage(1, &server), ConnectionClass::Control, &Echo(vec![]), within(5)).await.is_ok(),
+            client
+                .peers()
+                .call(&storage(1, &server), ConnectionClass::Control, &Echo(vec![]), within(5))
+                .await
+                .is_ok(),
         );
     }
 
@@ -313,7 +371,8 @@ async fn one_client_cannot_take_all_connections() {
 async fn handshakes_that_never_continue_do_not_lock_out_clients() {
     let fixture = Fixture::new();
     let settings = EndpointSettings { handshakes_max: 8, ..loopback() };
-    let server = Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap();
+    let server =
+        Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap();
     serve(&fixture.world, &server, echo);
     let to = storage(1, &server);
     let call = async |to| {
@@ -341,7 +400,8 @@ async fn a_renewed_certificate_is_used_without_a_restart() {
     let fixture = Fixture::new();
     let now = fixture.world.wall_clock.now();
     let identity_in_years = |years: i64| {
-        let issue_time = dfs_core::time::WallTime(now.0.saturating_add_signed(years * 366 * 86_400_000));
+        let issue_time =
+            dfs_core::time::WallTime(now.0.saturating_add_signed(years * 366 * 86_400_000));
         fixture.identity_at(Role::Storage, "1", issue_time)
     };
 
@@ -351,11 +411,15 @@ async fn a_renewed_certificate_is_used_without_a_restart() {
     serve(&fixture.world, &server, echo);
     let call = async || {
         let client = fixture.endpoint(Role::Client, "alice");
-        client.peers().call(&storage(1, &server), ConnectionClass::Control, &Echo(vec![]), within(5)).await
+        client
+            .peers()
+            .call(&storage(1, &server), ConnectionClass::Control, &Echo(vec![]), within(5))
+            .await
     };
 
     // A renewal must not be expired, start in the future or name another node.
-    for wrong in [identity_in_years(-2), identity_in_years(1), fixture.identity(Role::Storage, "2")] {
+    for wrong in [identity_in_years(-2), identity_in_years(1), fixture.identity(Role::Storage, "2")]
+    {
         identity.renew(&wrong, now).unwrap_err();
     }
     call().await.unwrap_err();
@@ -382,5 +446,8 @@ async fn a_panic_before_held_packets_are_sent_fails_the_owner() {
     socket.try_send(&ten_packets).unwrap();
     scope.wait_until_idle().await;
 
-    assert_eq!(scope.failure().unwrap().to_string(), "the task packet-flush panicked: injected fault");
+    assert_eq!(
+        scope.failure().unwrap().to_string(),
+        "the task packet-flush panicked: injected fault"
+    );
 }

@@ -1,4 +1,5 @@
-//! Statistics of exchanges (requests with all their data): how each ended, and how many bytes were transferred.
+//! Statistics of exchanges (requests with all their data): how each ended, and how many bytes were
+//! transferred.
 
 use dfs_core::refusal::Refusal;
 use std::sync::Arc;
@@ -19,8 +20,12 @@ pub enum ExchangeOutcome {
 
 impl ExchangeOutcome {
     /// All outcomes, ordered by their numeric value.
-    pub const ALL: [ExchangeOutcome; 4] =
-        [ExchangeOutcome::Failed, ExchangeOutcome::Done, ExchangeOutcome::Retryable, ExchangeOutcome::Refused];
+    pub const ALL: [ExchangeOutcome; 4] = [
+        ExchangeOutcome::Failed,
+        ExchangeOutcome::Done,
+        ExchangeOutcome::Retryable,
+        ExchangeOutcome::Refused,
+    ];
 
     /// Returns the name of this outcome in metrics, such as `failed`.
     #[must_use]
@@ -53,7 +58,8 @@ impl Traffic {
 pub struct Probe(Arc<AtomicU8>);
 
 impl Probe {
-    /// Returns how the exchange ended. While the exchange is open, returns [`ExchangeOutcome::Failed`].
+    /// Returns how the exchange ended. While the exchange is open, returns
+    /// [`ExchangeOutcome::Failed`].
     #[must_use]
     pub fn outcome(&self) -> ExchangeOutcome {
         ExchangeOutcome::ALL[usize::from(self.0.load(Ordering::Relaxed))]
@@ -62,10 +68,15 @@ impl Probe {
     /// Records how the exchange ended. Only the first call has an effect.
     pub(super) fn set(&self, outcome: ExchangeOutcome) {
         let failed = ExchangeOutcome::Failed as u8;
-        let _ = self.0.compare_exchange(failed, outcome as u8, Ordering::Relaxed, Ordering::Relaxed);
+        let _ =
+            self.0.compare_exchange(failed, outcome as u8, Ordering::Relaxed, Ordering::Relaxed);
     }
 
     pub(super) fn set_refused(&self, refusal: &Refusal) {
-        self.set(if refusal.is_retryable() { ExchangeOutcome::Retryable } else { ExchangeOutcome::Refused });
+        self.set(if refusal.is_retryable() {
+            ExchangeOutcome::Retryable
+        } else {
+            ExchangeOutcome::Refused
+        });
     }
 }

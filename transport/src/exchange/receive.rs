@@ -1,7 +1,7 @@
 //! Receives the messages and payload of one request's stream.
 //!
-//! Data is passed on in QUIC's own buffers, without copying where possible. Bytes read beyond the current message stay
-//! buffered for the next one.
+//! Data is passed on in QUIC's own buffers, without copying where possible. Bytes read beyond the
+//! current message stay buffered for the next one.
 
 use super::CallError;
 use super::outcome::Traffic;
@@ -80,9 +80,12 @@ impl ReceiveHalf {
     /// Receives the next message from the peer.
     ///
     /// # Errors
-    /// [`CallError::Refused`] if the peer sent a refusal instead of a message; [`CallError::Broken`] if the stream ends
-    /// before the message is complete, or if payload was declared but not received yet.
-    pub fn receive_message<T: DeserializeOwned>(&mut self) -> impl Future<Output = Result<T, CallError>> {
+    /// [`CallError::Refused`] if the peer sent a refusal instead of a message;
+    /// [`CallError::Broken`] if the stream ends before the message is complete, or if payload was
+    /// declared but not received yet.
+    pub fn receive_message<T: DeserializeOwned>(
+        &mut self,
+    ) -> impl Future<Output = Result<T, CallError>> {
         self.receive_encoded().map(|message| message?.ok_or(CallError::Broken)?.decode())
     }
 
@@ -97,14 +100,20 @@ impl ReceiveHalf {
     }
 
     /// Receives the next message without decoding it, and skips keep-alives.
-    pub(crate) fn receive_encoded(&mut self) -> BoxFuture<'_, Result<Option<ReceivedMessage>, CallError>> {
+    pub(crate) fn receive_encoded(
+        &mut self,
+    ) -> BoxFuture<'_, Result<Option<ReceivedMessage>, CallError>> {
         Box::pin(async move {
             loop {
                 let (level, bytes) = match self.receive_frame().await? {
                     None => return Ok(None),
                     Some((FrameKind::Message, bytes)) => (None, bytes),
-                    Some((FrameKind::GrownMessage(level), bytes)) => (Some(FormatLevel(level.into())), bytes),
-                    Some((FrameKind::Refusal, bytes)) => return Err(CallError::Refused(decode_refusal(&bytes))),
+                    Some((FrameKind::GrownMessage(level), bytes)) => {
+                        (Some(FormatLevel(level.into())), bytes)
+                    }
+                    Some((FrameKind::Refusal, bytes)) => {
+                        return Err(CallError::Refused(decode_refusal(&bytes)));
+                    }
                     Some((FrameKind::KeepAlive | FrameKind::Progress, _)) => continue,
                 };
 
@@ -113,7 +122,8 @@ impl ReceiveHalf {
         })
     }
 
-    /// Declares that the next `length` bytes from the peer are payload: raw bytes without a message header.
+    /// Declares that the next `length` bytes from the peer are payload: raw bytes without a message
+    /// header.
     pub fn expect_payload(&mut self, length: u64) {
         self.payload_left = length;
     }
@@ -132,7 +142,8 @@ impl ReceiveHalf {
         self.payload_left
     }
 
-    /// Receives the next 1 to `max` bytes of the payload. Returns `None` once the whole payload was received.
+    /// Receives the next 1 to `max` bytes of the payload. Returns `None` once the whole payload was
+    /// received.
     ///
     /// # Errors
     /// [`CallError::Broken`] if the stream ends before the payload is complete.
@@ -177,7 +188,9 @@ impl ReceiveHalf {
         let header = match self.pending {
             Some(header) => header,
             None => {
-                let Some(bytes) = self.receive_array::<FRAME_HEADER_BYTES>().await? else { return Ok(None) };
+                let Some(bytes) = self.receive_array::<FRAME_HEADER_BYTES>().await? else {
+                    return Ok(None);
+                };
                 let header = FrameHeader::decode(bytes).map_err(|_| CallError::Broken)?;
                 if header.length as usize > self.message_max {
                     return Err(CallError::Broken);
@@ -201,7 +214,9 @@ impl ReceiveHalf {
     }
 
     /// Receives exactly `N` bytes, or returns `None` if the stream ends before the first byte.
-    pub(crate) async fn receive_array<const N: usize>(&mut self) -> Result<Option<[u8; N]>, CallError> {
+    pub(crate) async fn receive_array<const N: usize>(
+        &mut self,
+    ) -> Result<Option<[u8; N]>, CallError> {
         while self.buffered_bytes < N {
             if !self.fill().await? {
                 return if self.buffered_bytes == 0 { Ok(None) } else { Err(CallError::Broken) };
@@ -270,7 +285,8 @@ impl ReceiveHalf {
 
     /// Removes up to `max` buffered bytes and returns them. Small buffers are joined.
     fn take_joined(&mut self, max: usize) -> Bytes {
-        let is_fragmented = self.buffers.len() >= 2 && self.buffered_bytes < self.buffers.len() * JOINED_BELOW_BYTES;
+        let is_fragmented = self.buffers.len() >= 2
+            && self.buffered_bytes < self.buffers.len() * JOINED_BELOW_BYTES;
         if !is_fragmented {
             return self.take_at_most(max);
         }
@@ -286,8 +302,11 @@ impl ReceiveHalf {
     /// Removes up to `max` bytes from the front of the first buffer and returns them.
     fn take_at_most(&mut self, max: usize) -> Bytes {
         let Some(first) = self.buffers.front_mut() else { return Bytes::new() };
-        let bytes =
-            if first.remaining() <= max { self.buffers.pop_front().unwrap_or_default() } else { first.split_to(max) };
+        let bytes = if first.remaining() <= max {
+            self.buffers.pop_front().unwrap_or_default()
+        } else {
+            first.split_to(max)
+        };
 
         self.buffered_bytes -= bytes.len();
         bytes
@@ -301,8 +320,8 @@ pub(super) fn decode_refusal(bytes: &[u8]) -> Refusal {
 
 impl Drop for ReceiveHalf {
     fn drop(&mut self) {
-        // The end of the stream has usually arrived but was not read yet. Reading it avoids a needless request to stop
-        // sending.
+        // The end of the stream has usually arrived but was not read yet. Reading it avoids a
+        // needless request to stop sending.
         if !self.ended && self.buffered_bytes == 0 {
             let _ = self.stream.read_chunks(&mut [Bytes::new()]).now_or_never();
         }

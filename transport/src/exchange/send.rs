@@ -41,7 +41,8 @@ pub struct SendHalf {
     torn: bool,
     /// The unsent part of an interrupted keep-alive. The next write sends it first.
     unsent: Bytes,
-    /// True if a write failed because the peer stopped reading. A peer does that when it refuses a request.
+    /// True if a write failed because the peer stopped reading. A peer does that when it refuses a
+    /// request.
     pub(super) stopped: bool,
     finished: bool,
     probe: Probe,
@@ -73,8 +74,8 @@ impl SendHalf {
     /// Encodes a message and sends it to the peer.
     ///
     /// # Errors
-    /// [`CallError::Refused`] if the message is too large. [`CallError::Broken`] if the stream failed or the peer
-    /// refused the request. The receiving half then returns the peer's refusal.
+    /// [`CallError::Refused`] if the message is too large. [`CallError::Broken`] if the stream
+    /// failed or the peer refused the request. The receiving half then returns the peer's refusal.
     pub async fn send_message<T: Serialize>(&mut self, message: &T) -> Result<(), CallError> {
         self.send_encoded(self.encoder().encode(message)?.0).await
     }
@@ -92,8 +93,8 @@ impl SendHalf {
     /// Sends raw bytes without a header. An earlier message must have announced their length.
     ///
     /// # Errors
-    /// [`CallError::Broken`] if the stream failed or the peer refused the request. The receiving half then returns the
-    /// peer's refusal.
+    /// [`CallError::Broken`] if the stream failed or the peer refused the request. The receiving
+    /// half then returns the peer's refusal.
     pub async fn send_payload(&mut self, payload: Bytes) -> Result<(), CallError> {
         if self.torn {
             return Err(CallError::Broken);
@@ -109,7 +110,8 @@ impl SendHalf {
             let outcome = self.timer.bound(self.stream.write_chunks(&mut rest)).await;
             let is_complete = self.check(outcome)?.chunks > 0;
 
-            // Only a write that had to wait counts as progress: an empty send buffer accepts bytes even if the peer hangs.
+            // Only a write that had to wait counts as progress: an empty send buffer accepts bytes
+            // even if the peer hangs.
             if self.timer.has_waited {
                 self.timer.connection.record_progress();
             }
@@ -135,7 +137,10 @@ impl SendHalf {
     }
 
     /// Converts a write's error to a [`CallError`], and records whether the peer stopped reading.
-    fn check<T>(&mut self, outcome: Result<Result<T, WriteError>, Expired>) -> Result<T, CallError> {
+    fn check<T>(
+        &mut self,
+        outcome: Result<Result<T, WriteError>, Expired>,
+    ) -> Result<T, CallError> {
         match outcome {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(error)) => {
@@ -147,13 +152,18 @@ impl SendHalf {
     }
 
     /// Sends a frame whose content is already encoded.
-    pub(super) async fn send_frame(&mut self, kind: FrameKind, content: &[u8]) -> Result<(), CallError> {
+    pub(super) async fn send_frame(
+        &mut self,
+        kind: FrameKind,
+        content: &[u8],
+    ) -> Result<(), CallError> {
         self.send_payload(frame_of(kind, content)?).await
     }
 
     /// Repeats `message` as a keep-alive until sending fails, as when the peer disconnects.
     ///
-    /// The interval is [`STILL_WORKING_INTERVAL_MS`]. Unlike other sends, this one leaves the stream usable if it is cancelled.
+    /// The interval is [`STILL_WORKING_INTERVAL_MS`]. Unlike other sends, this one leaves the
+    /// stream usable if it is cancelled.
     pub async fn send_until_gone(&mut self, message: &impl Serialize) {
         let _ = self.repeat(FrameKind::Message, &wire::encode(message)).await;
     }
@@ -161,19 +171,29 @@ impl SendHalf {
     /// Runs `work` while repeating `message` as a keep-alive.
     ///
     /// The interval is [`STILL_WORKING_INTERVAL_MS`]. The work continues if the peer disconnects.
-    pub async fn send_while<T>(&mut self, message: &impl Serialize, work: impl Future<Output = T>) -> T {
+    pub async fn send_while<T>(
+        &mut self,
+        message: &impl Serialize,
+        work: impl Future<Output = T>,
+    ) -> T {
         self.repeat_while(FrameKind::Message, wire::encode(message), work).await
     }
 
     /// Runs `work` while sending empty keep-alive frames, which the peer's caller never sees.
     ///
-    /// They extend the peer's wait if it sent the request with [`Peers::open_patiently`](crate::peers::Peers::open_patiently).
+    /// They extend the peer's wait if it sent the request with
+    /// [`Peers::open_patiently`](crate::peers::Peers::open_patiently).
     pub async fn keep_alive_while<T>(&mut self, work: impl Future<Output = T>) -> T {
         self.repeat_while(FrameKind::KeepAlive, Vec::new(), work).await
     }
 
     /// Runs `work` while repeating a frame. The work continues if sending fails.
-    async fn repeat_while<T>(&mut self, kind: FrameKind, content: Vec<u8>, work: impl Future<Output = T>) -> T {
+    async fn repeat_while<T>(
+        &mut self,
+        kind: FrameKind,
+        content: Vec<u8>,
+        work: impl Future<Output = T>,
+    ) -> T {
         tokio::select! {
             biased;
             output = work => output,
@@ -191,12 +211,15 @@ impl SendHalf {
             let stopwatch = self.timer.connection.scope().stopwatch();
             sleep(interval).await;
 
-            // Also report progress if a transfer has advanced, or if this process was waiting for a CPU: it is then slow, but does not hang.
+            // Also report progress if a transfer has advanced, or if this process was waiting for a
+            // CPU: it is then slow, but does not hang.
             let progress = self.timer.connection.progress();
-            let has_advanced = progress != self.reported_progress || stopwatch.standstill() >= interval / 2;
+            let has_advanced =
+                progress != self.reported_progress || stopwatch.standstill() >= interval / 2;
             self.reported_progress = progress;
 
-            let report = if has_advanced { frame_of(FrameKind::Progress, &[])? } else { Bytes::new() };
+            let report =
+                if has_advanced { frame_of(FrameKind::Progress, &[])? } else { Bytes::new() };
             self.unsent = [report, frame_of(kind, content)?].concat().into();
         }
 
@@ -210,19 +233,27 @@ impl SendHalf {
     pub async fn refuse(mut self, refusal: Refusal) -> Result<(), CallError> {
         self.probe.set_refused(&refusal);
 
-        // Allow extra time for sending, because an expired deadline may be the reason for the refusal.
+        // Allow extra time for sending, because an expired deadline may be the reason for the
+        // refusal.
         let limits = self.timer.limits();
         let deadline = limits.deadline.map(|deadline| deadline.max(Instant::now() + REFUSAL_WAIT));
         self.timer.set_limits(WaitLimits { deadline, ..limits });
 
-        self.send_payload(frame::encode_frame(FrameKind::Refusal, &refusal.for_peer(), self.message_max)?).await?;
+        self.send_payload(frame::encode_frame(
+            FrameKind::Refusal,
+            &refusal.for_peer(),
+            self.message_max,
+        )?)
+        .await?;
         self.finish()
     }
 
-    /// Ends the sending direction. Everything sent so far reaches the peer, even if this half is dropped afterwards.
+    /// Ends the sending direction. Everything sent so far reaches the peer, even if this half is
+    /// dropped afterwards.
     ///
     /// # Errors
-    /// [`CallError::Broken`] if an earlier send was cancelled or failed, or if a keep-alive is still unsent.
+    /// [`CallError::Broken`] if an earlier send was cancelled or failed, or if a keep-alive is
+    /// still unsent.
     pub fn finish(&mut self) -> Result<(), CallError> {
         if self.torn || !self.unsent.is_empty() {
             return Err(CallError::Broken);
@@ -236,14 +267,16 @@ impl SendHalf {
 
     /// Waits until the peer has received everything. Call this after [`SendHalf::finish`].
     ///
-    /// If the peer stops reading first, resets the stream, because QUIC would otherwise still send the rest.
+    /// If the peer stops reading first, resets the stream, because QUIC would otherwise still send
+    /// the rest.
     pub async fn discard_if_unwanted(mut self) {
         if let Ok(Ok(Some(_))) = self.timer.bound(self.stream.stopped()).await {
             let _ = self.stream.reset(RESET);
         }
     }
 
-    /// Returns a [`Probe`], which reports how sending ended. The probe also works after this half was dropped.
+    /// Returns a [`Probe`], which reports how sending ended. The probe also works after this half
+    /// was dropped.
     #[must_use]
     pub fn probe(&self) -> Probe {
         self.probe.clone()

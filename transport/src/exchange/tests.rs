@@ -59,19 +59,35 @@ async fn a_reply_has_the_fields_that_the_build_of_its_receiver_knows() {
         exchange.reply(&[(1_u8, Added::<2, u8>(2), Added::<3, u8>(3)); 2]).await.unwrap();
     });
 
-    // The client knows format levels up to `newest`, and the server replies with levels up to `limit`.
+    // The client knows format levels up to `newest`, and the server replies with levels up to
+    // `limit`.
     let ask = async |newest, limit| {
         let mut settings = loopback();
         settings.build.levels.newest = FormatLevel(newest);
-        let client = Endpoint::bind(&fixture.world, fixture.identity(Role::Client, "alice"), settings).unwrap();
-        (client.peers().open(&to, ConnectionClass::Control, &Echo(vec![limit]), within(10)).await.unwrap(), client)
+        let client =
+            Endpoint::bind(&fixture.world, fixture.identity(Role::Client, "alice"), settings)
+                .unwrap();
+        (
+            client
+                .peers()
+                .open(&to, ConnectionClass::Control, &Echo(vec![limit]), within(10))
+                .await
+                .unwrap(),
+            client,
+        )
     };
 
     assert_eq!(ask(1, 3).await.0.receive_message().await, Ok([(1_u8,); 2]));
     assert_eq!(ask(3, 1).await.0.receive_message().await, Ok([(1_u8,); 2]));
     assert_eq!(ask(2, 3).await.0.receive_message().await, Ok([(1_u8, Added::<2, u8>(2)); 2]));
-    assert_eq!(ask(2, 3).await.0.receive_message().await, Ok([(1_u8, Added::<2, u8>(2), Added::<3, u8>(0)); 2]));
-    assert_eq!(ask(3, 3).await.0.receive_message().await, Ok([(1_u8, Added::<2, u8>(2), Added::<3, u8>(3)); 2]));
+    assert_eq!(
+        ask(2, 3).await.0.receive_message().await,
+        Ok([(1_u8, Added::<2, u8>(2), Added::<3, u8>(0)); 2])
+    );
+    assert_eq!(
+        ask(3, 3).await.0.receive_message().await,
+        Ok([(1_u8, Added::<2, u8>(2), Added::<3, u8>(3)); 2])
+    );
 }
 
 #[tokio::test]
@@ -86,7 +102,8 @@ async fn payload_arrives_between_messages_in_order() {
         exchange.reply(&(payload.len() as u64, sum == trailer)).await.unwrap();
     });
 
-    let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
+    let mut exchange =
+        peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     assert_eq!(exchange.receive_message::<String>().await.unwrap(), "send");
 
     let payload: Vec<u8> = (0..5 * MIB + 17).map(|index| (index % 251) as u8).collect();
@@ -116,7 +133,8 @@ async fn bytes_are_counted_including_those_before_counting_began() {
         }
     });
 
-    let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
+    let mut exchange =
+        peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     assert_eq!(exchange.receive_message::<String>().await.unwrap(), "send");
     exchange.send_payload(Bytes::from(vec![7; MIB as usize])).await.unwrap();
     exchange.finish().await.unwrap();
@@ -143,14 +161,16 @@ async fn a_dropped_sender_is_seen_as_broken_and_never_as_complete() {
         }
     });
 
-    let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
+    let mut exchange =
+        peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     exchange.receive_message::<()>().await.unwrap();
     exchange.send_payload(vec![0; 1000].into()).await.unwrap();
     drop(exchange);
     assert_eq!(server_results.recv().await.unwrap(), Err(CallError::Broken));
 
     // The receiver also fails if the sender ends the stream normally, but too early.
-    let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
+    let mut exchange =
+        peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     exchange.receive_message::<()>().await.unwrap();
     exchange.send_payload(vec![0; 1000].into()).await.unwrap();
     exchange.finish().await.unwrap();
@@ -169,7 +189,8 @@ async fn a_stream_that_is_dropped_between_messages_does_not_end_cleanly() {
         }
     });
 
-    let mut exchange = peers.open(&to, ConnectionClass::Control, &request(), within(10)).await.unwrap();
+    let mut exchange =
+        peers.open(&to, ConnectionClass::Control, &request(), within(10)).await.unwrap();
     exchange.receive_message::<()>().await.unwrap();
     drop(exchange);
     assert_eq!(server_results.recv().await.unwrap(), Err(CallError::Broken));
@@ -182,7 +203,10 @@ async fn a_dropped_handler_is_seen_as_broken() {
         exchange.send_payload(vec![1; 10].into()).await.unwrap();
     });
 
-    assert_eq!(peers.call(&to, ConnectionClass::Control, &request(), within(10)).await, Err(CallError::Broken));
+    assert_eq!(
+        peers.call(&to, ConnectionClass::Control, &request(), within(10)).await,
+        Err(CallError::Broken)
+    );
 }
 
 #[tokio::test]
@@ -192,10 +216,15 @@ async fn a_cancelled_write_cannot_be_finished() {
         tokio::time::sleep(Duration::from_secs(60)).await;
         drop(exchange);
     });
-    let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap();
+    let mut exchange =
+        peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap();
 
     let large = Bytes::from(vec![0; 32 * 1024 * 1024]);
-    assert!(tokio::time::timeout(Duration::from_millis(100), exchange.send_payload(large)).await.is_err());
+    assert!(
+        tokio::time::timeout(Duration::from_millis(100), exchange.send_payload(large))
+            .await
+            .is_err()
+    );
 
     assert_eq!(exchange.finish().await, Err(CallError::Broken));
     assert_eq!(exchange.send_message(&1u8).await, Err(CallError::Broken));
@@ -210,7 +239,8 @@ async fn a_refusal_reaches_the_sender_of_payload() {
         exchange.refuse(Refusal::StoreFull).await.unwrap();
     });
 
-    let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
+    let mut exchange =
+        peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     let payload = Bytes::from(vec![0; 64 * 1024 * 1024]);
     assert_eq!(exchange.send_payload(payload).await, Err(CallError::Refused(Refusal::StoreFull)));
 }
@@ -223,9 +253,13 @@ async fn a_refusal_can_replace_any_message() {
         exchange.refuse(Refusal::ChunkDamaged).await.unwrap();
     });
 
-    let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
+    let mut exchange =
+        peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     assert_eq!(exchange.receive_message::<u8>().await, Ok(1));
-    assert_eq!(exchange.receive_message::<u8>().await, Err(CallError::Refused(Refusal::ChunkDamaged)));
+    assert_eq!(
+        exchange.receive_message::<u8>().await,
+        Err(CallError::Refused(Refusal::ChunkDamaged))
+    );
 }
 
 #[tokio::test]
@@ -236,7 +270,8 @@ async fn a_message_cannot_be_received_in_the_middle_of_payload() {
         exchange.reply(&1u8).await.unwrap();
     });
 
-    let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
+    let mut exchange =
+        peers.open(&to, ConnectionClass::Bulk, &request(), within(10)).await.unwrap();
     exchange.expect_payload(10);
     assert_eq!(exchange.receive_payload(4).await.unwrap().unwrap().len(), 4);
     assert_eq!(exchange.receive_message::<u8>().await, Err(CallError::Broken));
@@ -252,7 +287,8 @@ async fn a_cancelled_receive_loses_nothing() {
     let fixture = Fixture::new();
     let (peers, to) = pair(&fixture, |request, mut exchange| async move {
         // Send the reply byte by byte, with pauses in which the client's receive times out.
-        let frame = crate::frame::encode_frame(crate::frame::FrameKind::Message, &request, 1000).unwrap();
+        let frame =
+            crate::frame::encode_frame(crate::frame::FrameKind::Message, &request, 1000).unwrap();
         for byte in frame {
             exchange.send_payload(vec![byte].into()).await.unwrap();
             tokio::time::sleep(Duration::from_millis(3)).await;
@@ -260,10 +296,13 @@ async fn a_cancelled_receive_loses_nothing() {
         exchange.finish().await.unwrap();
     });
 
-    let mut exchange = peers.open(&to, ConnectionClass::Control, &request(), within(10)).await.unwrap();
+    let mut exchange =
+        peers.open(&to, ConnectionClass::Control, &request(), within(10)).await.unwrap();
     let mut cancellations = 0;
     let reply = loop {
-        match tokio::time::timeout(Duration::from_millis(1), exchange.receive_message::<Echo>()).await {
+        match tokio::time::timeout(Duration::from_millis(1), exchange.receive_message::<Echo>())
+            .await
+        {
             Err(_) => cancellations += 1,
             Ok(reply) => break reply,
         }
@@ -313,10 +352,14 @@ async fn every_wait_ends_at_the_deadline() {
 
     let start = Instant::now();
     let deadline = start + Duration::from_millis(150);
-    assert_eq!(peers.call(&to, ConnectionClass::Control, &request(), deadline).await, Err(CallError::TimedOut));
+    assert_eq!(
+        peers.call(&to, ConnectionClass::Control, &request(), deadline).await,
+        Err(CallError::TimedOut)
+    );
     assert!(start.elapsed() < Duration::from_secs(2));
 
-    let mut exchange = peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap();
+    let mut exchange =
+        peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap();
     exchange.set_deadline(Instant::now() + Duration::from_millis(100));
     let large = Bytes::from(vec![0; 32 * 1024 * 1024]);
     assert_eq!(exchange.send_payload(large).await, Err(CallError::TimedOut));
@@ -332,7 +375,8 @@ async fn the_server_receives_the_deadline() {
         exchange.reply(&Echo(remaining.to_le_bytes().to_vec())).await.unwrap();
     });
 
-    let Echo(remaining) = peers.call(&to, ConnectionClass::Control, &request(), within(7)).await.unwrap();
+    let Echo(remaining) =
+        peers.call(&to, ConnectionClass::Control, &request(), within(7)).await.unwrap();
     let remaining = u64::from_le_bytes(remaining.try_into().unwrap());
     assert!((5000..=7000).contains(&remaining), "{remaining} ms are left");
 }
@@ -343,8 +387,13 @@ async fn only_temporary_errors_are_retryable() {
     assert!(CallError::Refused(Refusal::Overloaded).is_retryable());
     assert!(!CallError::Refused(Refusal::NotFound).is_retryable());
     assert!(CallError::Unreachable(UnreachableReason::Silent).is_retryable());
-    assert!(!CallError::Unreachable(UnreachableReason::Hello(Refusal::WrongCluster)).is_retryable());
-    assert!(!CallError::Unreachable(UnreachableReason::OwnCertificate(CertificateFault::Expired)).is_retryable());
+    assert!(
+        !CallError::Unreachable(UnreachableReason::Hello(Refusal::WrongCluster)).is_retryable()
+    );
+    assert!(
+        !CallError::Unreachable(UnreachableReason::OwnCertificate(CertificateFault::Expired))
+            .is_retryable()
+    );
 }
 
 #[tokio::test]
@@ -357,13 +406,23 @@ async fn a_peer_that_sends_keep_alives_has_more_time() {
     let call = async |silence_ms, total_ms| {
         let silence = Duration::from_millis(silence_ms);
         let deadline = Instant::now() + Duration::from_millis(total_ms);
-        let exchange = peers.open_patiently(&to, ConnectionClass::Control, &request(), silence, deadline).await;
+        let exchange = peers
+            .open_patiently(&to, ConnectionClass::Control, &request(), silence, deadline)
+            .await;
         exchange.unwrap().receive_message::<Echo>().await
     };
 
     assert_eq!(call(1000, 10_000).await, Ok(request()));
-    assert_eq!(call(100, 10_000).await, Err(CallError::TimedOut), "the first keep-alive is too late");
-    assert_eq!(call(1000, 1200).await, Err(CallError::TimedOut), "keep-alives do not extend the deadline for ever");
+    assert_eq!(
+        call(100, 10_000).await,
+        Err(CallError::TimedOut),
+        "the first keep-alive is too late"
+    );
+    assert_eq!(
+        call(1000, 1200).await,
+        Err(CallError::TimedOut),
+        "keep-alives do not extend the deadline for ever"
+    );
 }
 
 #[tokio::test]
@@ -389,12 +448,15 @@ async fn a_reply_arrives_although_its_work_ended_while_a_keep_alive_waited_for_f
     // Together, these unread streams use up the window of the connection.
     let mut unread_exchanges = Vec::new();
     for _ in 0..8 {
-        unread_exchanges.push(peers.open(&to, ConnectionClass::Bulk, &Echo(Vec::new()), within(60)).await.unwrap());
+        unread_exchanges.push(
+            peers.open(&to, ConnectionClass::Bulk, &Echo(Vec::new()), within(60)).await.unwrap(),
+        );
     }
 
     let mut exchanges = Vec::new();
     for _ in 0..3 {
-        exchanges.push(peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap());
+        exchanges
+            .push(peers.open(&to, ConnectionClass::Bulk, &request(), within(60)).await.unwrap());
         finished_work.recv().await.unwrap();
     }
 
@@ -421,7 +483,8 @@ async fn a_forwarded_reply_arrives_like_a_direct_one() {
     let (peers, to) = pair_at(&fixture, 2, move |request, exchange| {
         let forwarder = forwarder.clone();
         async move {
-            let upstream = forwarder.open(&to_leader, ConnectionClass::Bulk, &request, within(10)).await;
+            let upstream =
+                forwarder.open(&to_leader, ConnectionClass::Bulk, &request, within(10)).await;
             let _ = exchange.reply_from(upstream.unwrap()).await;
         }
     });
@@ -429,7 +492,9 @@ async fn a_forwarded_reply_arrives_like_a_direct_one() {
     let call = async |first_byte| {
         let request = Echo(vec![first_byte, 7]);
         let silence = Duration::from_millis(500);
-        let exchange = peers.open_patiently(&to, ConnectionClass::Control, &request, silence, within(10)).await;
+        let exchange = peers
+            .open_patiently(&to, ConnectionClass::Control, &request, silence, within(10))
+            .await;
         exchange.unwrap().receive_message::<Echo>().await
     };
 

@@ -56,7 +56,13 @@ pub(super) struct WaitTimer {
 
 impl WaitTimer {
     pub(super) fn new(connection: PeerConnection, limits: WaitLimits) -> WaitTimer {
-        WaitTimer { stopwatch: connection.scope().stopwatch(), connection, limits, next_check: None, has_waited: false }
+        WaitTimer {
+            stopwatch: connection.scope().stopwatch(),
+            connection,
+            limits,
+            next_check: None,
+            has_waited: false,
+        }
     }
 
     /// Returns the limits, with the deadline extended by the time this process was suspended.
@@ -95,7 +101,8 @@ impl WaitTimer {
             }
             self.has_waited = true;
 
-            // Check the limits whenever the timer fires. The loop polls each new timer, so that it can wake this task.
+            // Check the limits whenever the timer fires. The loop polls each new timer, so that it
+            // can wake this task.
             loop {
                 if let Some(next_check) = &mut self.next_check {
                     ready!(next_check.as_mut().poll(cx));
@@ -109,17 +116,23 @@ impl WaitTimer {
         .await
     }
 
-    /// Returns true if the deadline has passed, or the connection was silent or stalled for too long.
+    /// Returns true if the deadline has passed, or the connection was silent or stalled for too
+    /// long.
     fn has_expired(&self, packets: &mut CounterWatch, progress: &mut CounterWatch) -> bool {
         let WaitLimits { deadline, silence, stall } = self.limits;
         let connection = &self.connection;
 
-        // Allow for network delay only if there is a silence timeout. A deadline on its own is exact.
+        // Allow for network delay only if there is a silence timeout. A deadline on its own is
+        // exact.
         let allowance = if silence.is_some() { connection.allowance() } else { Duration::ZERO };
 
         deadline.is_some_and(|deadline| self.stopwatch.now() >= deadline + allowance)
-            || silence.is_some_and(|limit| packets.observe(connection.packets(), &self.stopwatch) >= limit + allowance)
-            || stall.is_some_and(|limit| progress.observe(connection.progress(), &self.stopwatch) >= limit + allowance)
+            || silence.is_some_and(|limit| {
+                packets.observe(connection.packets(), &self.stopwatch) >= limit + allowance
+            })
+            || stall.is_some_and(|limit| {
+                progress.observe(connection.progress(), &self.stopwatch) >= limit + allowance
+            })
     }
 
     /// Returns the time until the limits have to be checked again.

@@ -6,7 +6,13 @@ use proptest::prelude::*;
 
 #[test]
 fn the_layout_of_a_request_is_stable() {
-    let header = RequestHeader { service: 1, method: 2, version: 3, deadline_ms: 0x0405_0607, length: 0x0809_0A0B };
+    let header = RequestHeader {
+        service: 1,
+        method: 2,
+        version: 3,
+        deadline_ms: 0x0405_0607,
+        length: 0x0809_0A0B,
+    };
     assert_eq!(header.encode(), [0xD1, 1, 2, 3, 7, 6, 5, 4, 11, 10, 9, 8, 0, 0, 0, 0]);
     assert_eq!(RequestHeader::decode(header.encode()), Ok(header));
 }
@@ -22,7 +28,8 @@ fn the_layout_of_a_frame_is_stable() {
 
 #[test]
 fn unknown_headers_are_refused() {
-    let good = RequestHeader { service: 1, method: 2, version: 1, deadline_ms: 1, length: 1 }.encode();
+    let good =
+        RequestHeader { service: 1, method: 2, version: 1, deadline_ms: 1, length: 1 }.encode();
     for index in [0, 12, 13, 14, 15] {
         let mut bad = good;
         bad[index] ^= 1;

@@ -20,8 +20,16 @@ impl Identity {
     ///
     /// # Errors
     /// [`IdentityError`] says which part cannot be used.
-    pub fn from_parts(root: &[u8], chain: CertificateChain, key: OwnKey) -> Result<Identity, IdentityError> {
-        Identity::from_der(vec![root.to_vec().into()], chain.into_iter().map(Into::into).collect(), key.der())
+    pub fn from_parts(
+        root: &[u8],
+        chain: CertificateChain,
+        key: OwnKey,
+    ) -> Result<Identity, IdentityError> {
+        Identity::from_der(
+            vec![root.to_vec().into()],
+            chain.into_iter().map(Into::into).collect(),
+            key.der(),
+        )
     }
 
     /// Returns an identity with the same key and authority, but another certificate chain.
@@ -41,7 +49,8 @@ impl Identity {
 
     /// Returns true if the certificate should be renewed now.
     ///
-    /// That is the case if its issuer is revoked, if the root signed it directly, or if it has reached the renewal age.
+    /// That is the case if its issuer is revoked, if the root signed it directly, or if it has
+    /// reached the renewal age.
     #[must_use]
     pub fn is_due(&self, now: WallTime) -> bool {
         self.is_superseded()

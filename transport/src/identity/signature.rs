@@ -13,23 +13,37 @@ impl Identity {
     #[must_use]
     pub fn sign(&self, message: &[u8]) -> Option<CertifiedSignature> {
         let certified_key = self.certified();
-        let bytes = certified_key.key.choose_scheme(&tls::SIGNATURES.supported_schemes())?.sign(message).ok()?;
-        Some(CertifiedSignature { chain: certified_key.cert.iter().map(|der| der.to_vec()).collect(), bytes })
+        let bytes = certified_key
+            .key
+            .choose_scheme(&tls::SIGNATURES.supported_schemes())?
+            .sign(message)
+            .ok()?;
+        Some(CertifiedSignature {
+            chain: certified_key.cert.iter().map(|der| der.to_vec()).collect(),
+            bytes,
+        })
     }
 
     /// Verifies a message's signature, and returns the signer's certificate.
     ///
     /// Returns `None` if the signature is wrong, or the certificate is not valid at `now`.
     #[must_use]
-    pub fn signer(&self, message: &[u8], signature: &CertifiedSignature, now: WallTime) -> Option<PeerCertificate> {
+    pub fn signer(
+        &self,
+        message: &[u8],
+        signature: &CertifiedSignature,
+        now: WallTime,
+    ) -> Option<PeerCertificate> {
         let signer = self.verify(&signature.chain, now)?;
         let leaf = CertificateDer::from(signature.chain.first()?.as_slice());
         let certificate = webpki::EndEntityCert::try_from(&leaf).ok()?;
 
         // The signature does not name its algorithm, so try each supported one.
-        let mut algorithms = tls::SIGNATURES.mapping.iter().flat_map(|(_, algorithms)| algorithms.iter());
-        let is_valid =
-            algorithms.any(|algorithm| certificate.verify_signature(*algorithm, message, &signature.bytes).is_ok());
+        let mut algorithms =
+            tls::SIGNATURES.mapping.iter().flat_map(|(_, algorithms)| algorithms.iter());
+        let is_valid = algorithms.any(|algorithm| {
+            certificate.verify_signature(*algorithm, message, &signature.bytes).is_ok()
+        });
         is_valid.then_some(signer)
     }
 }
@@ -41,7 +55,8 @@ mod tests {
     use dfs_core::id::Role;
 
     #[tokio::test]
-    async fn a_signature_counts_only_for_its_message_and_with_a_valid_certificate_of_the_authority() {
+    async fn a_signature_counts_only_for_its_message_and_with_a_valid_certificate_of_the_authority()
+    {
         let fixture = Fixture::new();
         let other = Fixture::new();
         let leader = fixture.identity(Role::Metadata, "1");
@@ -56,12 +71,19 @@ mod tests {
 
         let authority = other.authority.pretending(fixture.authority.domain());
         let issued = authority.issue(Role::Metadata, "1", crate::fixture::YEAR, now).unwrap();
-        let forger =
-            Identity::from_pem_unchecked(authority.certificate_pem(), &issued.certificate_pem, &issued.key_pem);
+        let forger = Identity::from_pem_unchecked(
+            authority.certificate_pem(),
+            &issued.certificate_pem,
+            &issued.key_pem,
+        );
 
         let forged = forger.sign(b"a").unwrap();
         let borrowed = CertifiedSignature { chain: signature.chain, ..forged.clone() };
         let empty = CertifiedSignature { chain: Vec::new(), bytes: Vec::new() };
-        assert!([forged, borrowed, empty].iter().all(|wrong| checker.signer(b"a", wrong, now).is_none()));
+        assert!(
+            [forged, borrowed, empty]
+                .iter()
+                .all(|wrong| checker.signer(b"a", wrong, now).is_none())
+        );
     }
 }

@@ -50,14 +50,23 @@ impl IdentityStore for PemFiles {
 impl Identity {
     /// Reads the authority's certificate, the local certificate and its key from PEM files.
     ///
-    /// An endpoint with this identity reloads the files regularly, to pick up a renewed certificate.
+    /// An endpoint with this identity reloads the files regularly, to pick up a renewed
+    /// certificate.
     ///
     /// # Errors
     /// [`IdentityError`] says which file cannot be used, and why.
-    pub fn load(authority: &Path, certificate: &Path, key: &Path) -> Result<Identity, IdentityError> {
+    pub fn load(
+        authority: &Path,
+        certificate: &Path,
+        key: &Path,
+    ) -> Result<Identity, IdentityError> {
         // Store absolute paths, because the process may change its working directory.
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let store = PemFiles { authority: absolute(authority), certificate: absolute(certificate), key: absolute(key) };
+        let store = PemFiles {
+            authority: absolute(authority),
+            certificate: absolute(certificate),
+            key: absolute(key),
+        };
 
         Ok(PemFiles::read(authority, certificate, key)?.with_store(store))
     }
@@ -83,8 +92,9 @@ impl Identity {
 /// # Errors
 /// The file does not exist, or its directory cannot be written. The error names the path.
 pub fn replace_file(path: &Path, text: &str) -> io::Result<()> {
-    write_and_rename(path, text)
-        .map_err(|error| io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display())))
+    write_and_rename(path, text).map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
+    })
 }
 
 /// Writes `text` to a temporary file next to `path`, and renames it to `path`.
@@ -97,9 +107,11 @@ fn write_and_rename(path: &Path, text: &str) -> io::Result<()> {
 
     let extension = format!("{}-{}.new", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
     let temporary_path = target.with_added_extension(extension);
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary_path)?;
+    let mut file =
+        File::options().write(true).create_new(true).mode(0o600).open(&temporary_path)?;
 
-    let outcome = write_replacement(&mut file, &old_metadata, text).and_then(|()| fs::rename(&temporary_path, &target));
+    let outcome = write_replacement(&mut file, &old_metadata, text)
+        .and_then(|()| fs::rename(&temporary_path, &target));
     if outcome.is_err() {
         let _ = fs::remove_file(&temporary_path);
         return outcome;

@@ -5,7 +5,9 @@ const DOMAIN: TrustDomain = TrustDomain(0xab);
 
 #[test]
 fn a_printed_name_parses_to_the_same_identity() {
-    for (role, name) in [(Role::Metadata, "1"), (Role::Storage, "18446744073709551615"), (Role::Client, "a.b_c-D9")] {
+    for (role, name) in
+        [(Role::Metadata, "1"), (Role::Storage, "18446744073709551615"), (Role::Client, "a.b_c-D9")]
+    {
         let peer = PeerIdentity::new(DOMAIN, role, name).unwrap();
         assert_eq!(PeerIdentity::from_uri(&peer.uri()), Ok(peer));
     }
@@ -20,11 +22,19 @@ fn only_nodes_have_a_node_id() {
 #[test]
 fn ambiguous_names_are_refused() {
     for name in ["", "07", "+7", "-1", "7 ", "x", "18446744073709551616"] {
-        assert_eq!(PeerIdentity::new(DOMAIN, Role::Metadata, name), Err(InvalidName::Node), "{name:?}");
+        assert_eq!(
+            PeerIdentity::new(DOMAIN, Role::Metadata, name),
+            Err(InvalidName::Node),
+            "{name:?}"
+        );
     }
 
     for name in ["", "a/b", "a b", "ä", &"x".repeat(CLIENT_NAME_MAX + 1)] {
-        assert_eq!(PeerIdentity::new(DOMAIN, Role::Client, name), Err(InvalidName::Client), "{name:?}");
+        assert_eq!(
+            PeerIdentity::new(DOMAIN, Role::Client, name),
+            Err(InvalidName::Client),
+            "{name:?}"
+        );
     }
 
     let invalid_uris = [
@@ -45,8 +55,13 @@ fn errors_name_the_file_that_is_not_pem() {
     let error = Identity::from_pem("no", "no", "no").unwrap_err();
     assert_eq!(error.to_string(), "the authority's certificate is not valid PEM");
 
-    let error = Identity::load(Path::new("/does/not/exist"), Path::new("/"), Path::new("/")).unwrap_err();
-    assert!(error.to_string().starts_with("cannot read the authority's certificate from /does/not/exist:"));
+    let error =
+        Identity::load(Path::new("/does/not/exist"), Path::new("/"), Path::new("/")).unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .starts_with("cannot read the authority's certificate from /does/not/exist:")
+    );
 }
 
 proptest! {

@@ -9,7 +9,8 @@ type LockName = &'static str;
 
 /// The acyclic graph of the lock order.
 ///
-/// Maps each lock to the locks that were taken while it was held, each with the code location where that first happened.
+/// Maps each lock to the locks that were taken while it was held, each with the code location where
+/// that first happened.
 type Nestings = BTreeMap<LockName, BTreeMap<LockName, &'static Location<'static>>>;
 
 static NESTINGS: parking_lot::Mutex<Nestings> = parking_lot::Mutex::new(Nestings::new());
@@ -29,7 +30,10 @@ impl HeldLock {
         if cfg!(debug_assertions) && HELD.try_with(|held| !held.borrow().is_empty()) == Ok(true) {
             for outer in HELD.with_borrow(Vec::clone) {
                 if let Err(conflict) = add_nesting(outer, name, Location::caller()) {
-                    panic!("taking the lock of {name} under that of {outer} can deadlock; see {conflict}");
+                    panic!(
+                        "taking the lock of {name} under that of {outer} can deadlock; see \
+                         {conflict}"
+                    );
                 }
             }
         }
@@ -53,7 +57,8 @@ impl Drop for HeldLock {
         if cfg!(debug_assertions) {
             let _ = HELD.try_with(|held| {
                 let mut held = held.borrow_mut();
-                // Skip the search in the usual case of a single lock, because it is slow in a debug build.
+                // Skip the search in the usual case of a single lock, because it is slow in a debug
+                // build.
                 if held.len() == 1 { held.clear() } else { held.retain(|name| *name != self.0) }
             });
         }

@@ -29,7 +29,9 @@ const RESTARTS_MAX: u32 = 2;
 
 /// Opens a connection and exchanges hellos (the first messages) with the peer.
 ///
-/// The TLS handshake alone is not enough, because the peer checks the local certificate only afterwards. The attempt restarts if this process is suspended for so long that the peer has timed out.
+/// The TLS handshake alone is not enough, because the peer checks the local certificate only
+/// afterwards. The attempt restarts if this process is suspended for so long that the peer has
+/// timed out.
 pub(super) async fn connect(
     shared: &Shared,
     to: &Destination,
@@ -39,9 +41,14 @@ pub(super) async fn connect(
         let stopwatch = shared.world.scope.stopwatch();
         let mut attempt = pin!(connect_once(shared, to, class, None));
 
-        // Abandon the attempt after a long suspension. This needs no timer: the attempt's own timeout wakes this task.
+        // Abandon the attempt after a long suspension. This needs no timer: the attempt's own
+        // timeout wakes this task.
         let outcome = poll_fn(|cx| {
-            if stopwatch.standstill() >= HELLO_WAIT { Poll::Ready(None) } else { attempt.as_mut().poll(cx).map(Some) }
+            if stopwatch.standstill() >= HELLO_WAIT {
+                Poll::Ready(None)
+            } else {
+                attempt.as_mut().poll(cx).map(Some)
+            }
         });
         if let Some(outcome) = outcome.await {
             return outcome;
@@ -68,8 +75,11 @@ pub(super) async fn connect_once(
     let issuer = shared.identity.issuer();
 
     let attempt = async {
-        let handshake =
-            shared.quinn.connect_with(shared.configs.client(class, to.address, large), address, SERVER_NAME)?;
+        let handshake = shared.quinn.connect_with(
+            shared.configs.client(class, to.address, large),
+            address,
+            SERVER_NAME,
+        )?;
         let connection = handshake.await.map_err(|error| UnreachableReason::from(&error))?;
         let connection = PeerConnection::new(connection, scope.clone());
 
@@ -79,7 +89,8 @@ pub(super) async fn connect_once(
         }
         outcome.map(|()| connection)
     };
-    let outcome = scope.timeout(HELLO_WAIT, attempt).await.unwrap_or(Err(UnreachableReason::Silent));
+    let outcome =
+        scope.timeout(HELLO_WAIT, attempt).await.unwrap_or(Err(UnreachableReason::Silent));
 
     // Trigger a renewal if the peer reports that the local certificate's issuer is revoked.
     if let Err(UnreachableReason::OwnCertificate(CertificateFault::Superseded)) = outcome {
@@ -98,7 +109,10 @@ async fn introduce(
     let quic = connection.quic();
     let certificate = identify(shared, connection)?;
     let peer = certificate.peer.clone();
-    shared.validator.watch(connection, certificate, Direction::Outgoing).map_err(UnreachableReason::PeerCertificate)?;
+    shared
+        .validator
+        .watch(connection, certificate, Direction::Outgoing)
+        .map_err(UnreachableReason::PeerCertificate)?;
 
     let is_expected_peer = peer.role == to.role && (to.node.is_none() || peer.node() == to.node);
     if !is_expected_peer {
@@ -120,7 +134,8 @@ async fn introduce(
 
     let local_hello = shared.hello(class);
     let streams = quic.open_bi().await.map_err(|_| UnreachableReason::of_lost(quic))?;
-    let mut exchange = Exchange::new(connection, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
+    let mut exchange =
+        Exchange::new(connection, streams, (Instant::now() + HELLO_WAIT).into(), HELLO_BYTES_MAX);
     exchange.send_message(&local_hello).await.map_err(loss_reason)?;
     let peer_hello = receive_hello(&mut exchange, quic).await.inspect_err(note_if_outdated)?;
 
@@ -132,8 +147,14 @@ async fn introduce(
 /// Parses the peer's certificate, and checks that it belongs to the local trust domain.
 ///
 /// The caller must still pass it to the validator, which checks for revocation.
-pub(crate) fn identify(shared: &Shared, connection: &PeerConnection) -> Result<PeerCertificate, UnreachableReason> {
-    let chain = connection.quic().peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
+pub(crate) fn identify(
+    shared: &Shared,
+    connection: &PeerConnection,
+) -> Result<PeerCertificate, UnreachableReason> {
+    let chain = connection
+        .quic()
+        .peer_identity()
+        .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
     let Some(chain) = chain.filter(|chain| !chain.is_empty()) else {
         return Err(UnreachableReason::PeerCertificate(CertificateFault::Missing));
     };
@@ -154,7 +175,9 @@ pub(crate) async fn receive_hello(
     connection: &Connection,
 ) -> Result<Hello, UnreachableReason> {
     match exchange.receive.receive_frame().await {
-        Ok(Some((FrameKind::Message, bytes))) => Hello::decode(&bytes).map_err(UnreachableReason::Hello),
+        Ok(Some((FrameKind::Message, bytes))) => {
+            Hello::decode(&bytes).map_err(UnreachableReason::Hello)
+        }
         Ok(_) => Err(UnreachableReason::Hello(Refusal::Malformed)),
         Err(CallError::Broken | CallError::Rerouted) => Err(UnreachableReason::of_lost(connection)),
         Err(_) => Err(UnreachableReason::Hello(Refusal::DeadlineExceeded)),

@@ -1,6 +1,9 @@
 //! A second bulk connection to a peer, which saves CPU time with large packets. See [ADR 0062].
 //!
-//! It opens once the ordinary connection has found the path's MTU, and has measured high throughput, low latency and little loss. Either side closes it if the path gets worse. Its open transfers then fail with [`CallError::Rerouted`](crate::exchange::CallError::Rerouted), and their callers retry them.
+//! It opens once the ordinary connection has found the path's MTU, and has measured high
+//! throughput, low latency and little loss. Either side closes it if the path gets worse. Its open
+//! transfers then fail with [`CallError::Rerouted`](crate::exchange::CallError::Rerouted), and
+//! their callers retry them.
 //!
 //! [ADR 0062]: ../../../docs/adr/0062-large-packets.md
 
@@ -68,13 +71,21 @@ impl PathSample {
             return None;
         }
 
-        Some(PathSample { time: Instant::now(), bytes: stats.udp_tx.bytes + stats.udp_rx.bytes, datagrams })
+        Some(PathSample {
+            time: Instant::now(),
+            bytes: stats.udp_tx.bytes + stats.udp_rx.bytes,
+            datagrams,
+        })
     }
 }
 
 impl LargeConnection {
     /// Starts the background task. Returns `None` unless both sides support large packets.
-    pub(super) fn beside(ordinary: &PeerConnection, shared: &Arc<Shared>, to: Destination) -> Option<LargeConnection> {
+    pub(super) fn beside(
+        ordinary: &PeerConnection,
+        shared: &Arc<Shared>,
+        to: Destination,
+    ) -> Option<LargeConnection> {
         if !ordinary.allows_large_packets() {
             return None;
         }
@@ -87,7 +98,10 @@ impl LargeConnection {
             move || offer.clone().maintain(ordinary.clone(), shared.clone(), to)
         };
 
-        Some(LargeConnection { offer, _task: shared.world.scope.spawn_restartable(TaskName::LargePackets, maintain) })
+        Some(LargeConnection {
+            offer,
+            _task: shared.world.scope.spawn_restartable(TaskName::LargePackets, maintain),
+        })
     }
 
     /// Returns the large-packet connection, or `None` if a new transfer must use the ordinary one.
@@ -99,7 +113,12 @@ impl LargeConnection {
 
 impl Offer {
     /// Opens a large-packet connection whenever the path suits it, with a back-off in between.
-    async fn maintain(self: Arc<Self>, ordinary: PeerConnection, shared: Arc<Shared>, to: Destination) -> Infallible {
+    async fn maintain(
+        self: Arc<Self>,
+        ordinary: PeerConnection,
+        shared: Arc<Shared>,
+        to: Destination,
+    ) -> Infallible {
         // If this task was restarted, withdraw the old connection, which is no longer monitored.
         *self.connection.lock() = None;
 
@@ -109,7 +128,9 @@ impl Offer {
             let packets = LargePackets::beside(ordinary.quic(), datagrams);
 
             let started_at = Instant::now();
-            match Box::pin(connect_once(&shared, &to, ConnectionClass::Bulk, Some(packets.clone()))).await {
+            match Box::pin(connect_once(&shared, &to, ConnectionClass::Bulk, Some(packets.clone())))
+                .await
+            {
                 Ok(large) => self.use_while_fit(&large, &packets, &to).await,
                 Err(reason) => tracing::debug!("no large packets for {to}: {reason}"),
             }
@@ -143,7 +164,12 @@ impl Offer {
     }
 
     /// Offers `large` to new transfers until either side finds the path unfit, and then closes it.
-    async fn use_while_fit(&self, large: &PeerConnection, packets: &LargePackets, to: &Destination) {
+    async fn use_while_fit(
+        &self,
+        large: &PeerConnection,
+        packets: &LargePackets,
+        to: &Destination,
+    ) {
         tracing::debug!(datagram_bytes = packets.datagrams.bytes(), "large packets for {to} begin");
         *self.connection.lock() = Some(large.clone());
 
@@ -155,7 +181,8 @@ impl Offer {
         }
         *self.connection.lock() = None;
 
-        // Wait for a packet from the peer before closing. If the peer is dead, the open transfers must time out as usual instead.
+        // Wait for a packet from the peer before closing. If the peer is dead, the open transfers
+        // must time out as usual instead.
         let packet_count = large.packets();
         while large.packets() == packet_count && large.quic().close_reason().is_none() {
             sleep(SAMPLE_TIME).await;
@@ -167,7 +194,8 @@ impl Offer {
 
     /// Withholds `large` from new transfers whenever it is silent despite open transfers.
     async fn withdraw_while_silent(&self, large: &PeerConnection) -> Infallible {
-        // Each open transfer holds handles to the connection, so a higher count means that it is busy.
+        // Each open transfer holds handles to the connection, so a higher count means that it is
+        // busy.
         let idle_clones = large.clones();
 
         loop {

@@ -1,11 +1,12 @@
-//! A slot manages the connection to one peer, which is idle, connecting, connected, or backing off (waiting after a
-//! failure).
+//! A slot manages the connection to one peer, which is idle, connecting, connected, or backing off
+//! (waiting after a failure).
 //!
-//! A separate task opens the connection, and all waiting callers get the outcome. A caller that times out does not stop
-//! the task. After a failure, callers get the same error at once until the back-off is over.
+//! A separate task opens the connection, and all waiting callers get the outcome. A caller that
+//! times out does not stop the task. After a failure, callers get the same error at once until the
+//! back-off is over.
 //!
-//! A connection that is unused for a while is dropped and closes when its last stream ends, so an idle node keeps only
-//! the connections that it needs.
+//! A connection that is unused for a while is dropped and closes when its last stream ends, so an
+//! idle node keeps only the connections that it needs.
 
 use super::connect::connect;
 use super::large::LargeConnection;
@@ -54,7 +55,11 @@ struct LocalCertificate {
 impl LocalCertificate {
     fn of(shared: &Shared) -> LocalCertificate {
         let identity = &shared.identity;
-        LocalCertificate { key: identity.key_id(), expires: identity.expires(), issuer: identity.issuer() }
+        LocalCertificate {
+            key: identity.key_id(),
+            expires: identity.expires(),
+            issuer: identity.issuer(),
+        }
     }
 }
 
@@ -94,7 +99,8 @@ pub(super) struct ConnectionSlot {
     to: Destination,
     class: ConnectionClass,
     inner: Mutex<SlotInner>,
-    /// When this slot was last used, as a value of the counter `Slots::uses`. A higher value is more recent.
+    /// When this slot was last used, as a value of the counter `Slots::uses`. A higher value is
+    /// more recent.
     pub(super) used: AtomicU64,
 }
 
@@ -134,7 +140,8 @@ impl ConnectionSlot {
         };
 
         // The connecting task ends without an outcome only if the node is being killed.
-        let outcome = attempt.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
+        let outcome =
+            attempt.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
         outcome.unwrap_or(Err(UnreachableReason::LocallyStopping))
     }
 
@@ -185,8 +192,14 @@ impl ConnectionSlot {
         !matches!(self.inner.lock().state, SlotState::Connecting(_))
     }
 
-    /// Stores the new connection after a successful attempt, or starts the back-off after a failure.
-    fn record_outcome(self: &Arc<Self>, shared: &Arc<Shared>, certificate: LocalCertificate, outcome: &ConnectOutcome) {
+    /// Stores the new connection after a successful attempt, or starts the back-off after a
+    /// failure.
+    fn record_outcome(
+        self: &Arc<Self>,
+        shared: &Arc<Shared>,
+        certificate: LocalCertificate,
+        outcome: &ConnectOutcome,
+    ) {
         let scope = &shared.world.scope;
         let standstill = scope.standstill();
 
@@ -194,8 +207,9 @@ impl ConnectionSlot {
         match outcome {
             Ok(connection) => {
                 *failures = 0;
-                let idle_task =
-                    scope.spawn_transient(TaskName::IdleConnection, drop_unused(Arc::downgrade(self))).owned();
+                let idle_task = scope
+                    .spawn_transient(TaskName::IdleConnection, drop_unused(Arc::downgrade(self)))
+                    .owned();
                 *state = SlotState::Connected {
                     connection: connection.clone(),
                     large: LargeConnection::beside(connection, shared, self.to),
@@ -207,7 +221,8 @@ impl ConnectionSlot {
             }
             Err(reason) => {
                 *failures += 1;
-                let until = Instant::now() + PEER_BACKOFF.after(*failures, shared.world.entropy.number());
+                let until =
+                    Instant::now() + PEER_BACKOFF.after(*failures, shared.world.entropy.number());
                 *state = SlotState::BackingOff { until, reason: reason.clone() };
 
                 // Warn only about failures that may need an operator.
@@ -220,7 +235,8 @@ impl ConnectionSlot {
         }
     }
 
-    /// Drops the connection if it was unused for [`UNUSED_MAX`]. Otherwise returns when to check again.
+    /// Drops the connection if it was unused for [`UNUSED_MAX`]. Otherwise returns when to check
+    /// again.
     fn drop_unused(&self) -> Option<Instant> {
         let SlotInner { state, .. } = &mut *self.inner.lock();
         let SlotState::Connected { used_at, .. } = state else { return None };
@@ -236,7 +252,11 @@ impl ConnectionSlot {
 }
 
 /// Connects to the peer of `slot`, and reports the outcome to all waiting callers.
-async fn open(slot: Arc<ConnectionSlot>, shared: Arc<Shared>, sender: watch::Sender<Option<ConnectOutcome>>) {
+async fn open(
+    slot: Arc<ConnectionSlot>,
+    shared: Arc<Shared>,
+    sender: watch::Sender<Option<ConnectOutcome>>,
+) {
     let certificate = LocalCertificate::of(&shared);
     let outcome = connect(&shared, &slot.to, slot.class).await;
 

@@ -2,7 +2,8 @@ use super::*;
 use crate::authority::Authority;
 use crate::endpoint::{Endpoint, EndpointSettings, Rejection};
 use crate::fixture::{
-    Echo, Fixture, StoppedClock, Warnings, YEAR, bind, echo, eventually, loopback, serve, storage, storage_at, within,
+    Echo, Fixture, StoppedClock, Warnings, YEAR, bind, echo, eventually, loopback, serve, storage,
+    storage_at, within,
 };
 use crate::identity::{Identity, TrustDomain};
 use crate::world::World;
@@ -71,15 +72,23 @@ async fn a_certificate_of_another_authority_is_refused_on_both_sides() {
     let client = other.endpoint(Role::Client, "mallory");
     let reason = UnreachableReason::PeerCertificate(CertificateFault::UnknownAuthority);
     let client_warning = "refused the peer's certificate: it was issued by another authority";
-    let server_warning = "the peer refused this side's certificate: it was issued by another authority";
+    let server_warning =
+        "the peer refused this side's certificate: it was issued by another authority";
     assert_refused(&client, &storage(1, &server), reason, client_warning, server_warning).await;
 }
 
 /// Creates an identity in `domain` with a certificate that `issuer` signed.
 ///
 /// The identity still trusts the fixture's authority.
-fn forged(fixture: &Fixture, issuer: &Authority, domain: TrustDomain, role: Role, name: &str) -> Identity {
-    let credentials = issuer.pretending(domain).issue(role, name, YEAR, fixture.world.wall_clock.now()).unwrap();
+fn forged(
+    fixture: &Fixture,
+    issuer: &Authority,
+    domain: TrustDomain,
+    role: Role,
+    name: &str,
+) -> Identity {
+    let credentials =
+        issuer.pretending(domain).issue(role, name, YEAR, fixture.world.wall_clock.now()).unwrap();
     Identity::from_pem_unchecked(
         fixture.authority.certificate_pem(),
         &credentials.certificate_pem,
@@ -93,10 +102,12 @@ async fn a_name_of_this_domain_from_another_authority_is_refused_on_both_sides()
     let other = Fixture::new();
     let domain = fixture.authority.domain();
     let server = fixture.echo_server(1);
-    let client = bind(&fixture.world, forged(&fixture, &other.authority, domain, Role::Client, "mallory"));
+    let client =
+        bind(&fixture.world, forged(&fixture, &other.authority, domain, Role::Client, "mallory"));
 
     let reason = UnreachableReason::OwnCertificate(CertificateFault::UnknownAuthority);
-    let client_warning = "the peer refused this side's certificate: it was issued by another authority";
+    let client_warning =
+        "the peer refused this side's certificate: it was issued by another authority";
     let server_warning = "refused the peer's certificate: it was issued by another authority";
     assert_refused(&client, &storage(1, &server), reason, client_warning, server_warning).await;
     assert_eq!(server.rejected(Rejection::Handshake), 1);
@@ -107,21 +118,32 @@ async fn a_name_of_another_domain_is_refused_on_both_sides() {
     let fixture = Fixture::new();
     let domain = TrustDomain(1);
     let server = fixture.echo_server(1);
-    let client = bind(&fixture.world, forged(&fixture, &fixture.authority, domain, Role::Client, "mallory"));
+    let client =
+        bind(&fixture.world, forged(&fixture, &fixture.authority, domain, Role::Client, "mallory"));
 
     // Use a bare QUIC connection, because a normal client would refuse the server too.
     let connection = client.shared.quinn.connect_with(
-        client.shared.configs.client(ConnectionClass::Control, server.local_address().unwrap(), None),
+        client.shared.configs.client(
+            ConnectionClass::Control,
+            server.local_address().unwrap(),
+            None,
+        ),
         server.local_address().unwrap(),
         "dfs",
     );
 
     let warnings = Warnings::capture();
     let error = connection.unwrap().await.unwrap().closed().await;
-    assert_eq!(UnreachableReason::from(&error), UnreachableReason::OwnCertificate(CertificateFault::OtherDomain));
-    warnings.wait_for("refused the peer's certificate: it names a peer of another trust domain").await;
+    assert_eq!(
+        UnreachableReason::from(&error),
+        UnreachableReason::OwnCertificate(CertificateFault::OtherDomain)
+    );
+    warnings
+        .wait_for("refused the peer's certificate: it names a peer of another trust domain")
+        .await;
 
-    let server = bind(&fixture.world, forged(&fixture, &fixture.authority, domain, Role::Storage, "2"));
+    let server =
+        bind(&fixture.world, forged(&fixture, &fixture.authority, domain, Role::Storage, "2"));
     serve(&fixture.world, &server, echo);
     let client = fixture.endpoint(Role::Client, "alice");
     let reason = UnreachableReason::PeerCertificate(CertificateFault::OtherDomain);
@@ -137,7 +159,8 @@ async fn an_expired_certificate_is_refused_on_both_sides() {
     let client = bind(&fixture.world, fixture.identity_at(Role::Client, "alice", past));
 
     let reason = UnreachableReason::OwnCertificate(CertificateFault::Expired);
-    let client_warning = "the peer refused this side's certificate: it has expired or is not valid yet";
+    let client_warning =
+        "the peer refused this side's certificate: it has expired or is not valid yet";
     let server_warning = "refused the peer's certificate: it has expired or is not valid yet";
     assert_refused(&client, &storage(1, &server), reason, client_warning, server_warning).await;
 
@@ -146,7 +169,8 @@ async fn an_expired_certificate_is_refused_on_both_sides() {
     let client = fixture.endpoint(Role::Client, "alice");
     let reason = UnreachableReason::PeerCertificate(CertificateFault::Expired);
     let client_warning = "refused the peer's certificate: it has expired or is not valid yet";
-    let server_warning = "the peer refused this side's certificate: it has expired or is not valid yet";
+    let server_warning =
+        "the peer refused this side's certificate: it has expired or is not valid yet";
     assert_refused(&client, &storage(2, &server), reason, client_warning, server_warning).await;
 }
 
@@ -155,7 +179,10 @@ async fn validity_is_judged_by_the_wall_clock_of_the_world() {
     let fixture = Fixture::new();
     let server = fixture.echo_server(1);
     let later = fixture.world.wall_clock.now().0 + 2 * u64::try_from(YEAR.as_millis()).unwrap();
-    let world = World { wall_clock: std::sync::Arc::new(StoppedClock(WallTime(later))), ..fixture.world.clone() };
+    let world = World {
+        wall_clock: std::sync::Arc::new(StoppedClock(WallTime(later))),
+        ..fixture.world.clone()
+    };
     let client = bind(&world, fixture.identity_at(Role::Client, "alice", WallTime(later)));
 
     let reason = UnreachableReason::PeerCertificate(CertificateFault::Expired);
@@ -171,7 +198,8 @@ async fn a_clients_certificate_cannot_serve() {
 
     let reason = UnreachableReason::PeerCertificate(CertificateFault::WrongUse);
     let client_warning = "refused the peer's certificate: its role does not allow this use";
-    let server_warning = "the peer refused this side's certificate: its role does not allow this use";
+    let server_warning =
+        "the peer refused this side's certificate: its role does not allow this use";
     assert_refused(&client, &storage(1, &server), reason, client_warning, server_warning).await;
 }
 
@@ -208,7 +236,9 @@ async fn a_peer_without_a_certificate_is_refused() {
     let server = fixture.echo_server(1);
     let warnings = Warnings::capture();
     let mut anonymous = quinn::Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-    anonymous.set_default_client_config(crate::tls::anonymous_client(&fixture.identity(Role::Client, "nobody")));
+    anonymous.set_default_client_config(crate::tls::anonymous_client(
+        &fixture.identity(Role::Client, "nobody"),
+    ));
     let address = server.local_address().unwrap();
 
     // The handshake seems to succeed at the client, but no stream ever works.
@@ -237,21 +267,32 @@ async fn plaintext_gets_no_response() {
     let address = server.local_address().unwrap();
     let plain = tokio::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
 
-    let mut payload = crate::frame::RequestHeader { service: 6, method: 200, version: 1, deadline_ms: 1, length: 0 }
-        .encode()
-        .to_vec();
+    let mut payload = crate::frame::RequestHeader {
+        service: 6,
+        method: 200,
+        version: 1,
+        deadline_ms: 1,
+        length: 0,
+    }
+    .encode()
+    .to_vec();
     payload.resize(1300, 0);
     plain.send_to(&payload, address).await.unwrap();
     plain.send_to(b"GET / HTTP/1.1\r\n\r\n", address).await.unwrap();
 
     let mut answer = [0; 2000];
-    if let Ok(Ok((length, _))) = tokio::time::timeout(Duration::from_millis(300), plain.recv_from(&mut answer)).await {
+    if let Ok(Ok((length, _))) =
+        tokio::time::timeout(Duration::from_millis(300), plain.recv_from(&mut answer)).await
+    {
         // QUIC responds to packets of an unknown version or connection, but never with data.
         assert!(length < 1300, "{length} bytes came back");
         assert_ne!(answer[..length], payload[..length], "nothing of ours comes back");
     }
 
-    assert_eq!(call(&fixture.endpoint(Role::Client, "alice"), &storage(1, &server)).await, Ok(request()));
+    assert_eq!(
+        call(&fixture.endpoint(Role::Client, "alice"), &storage(1, &server)).await,
+        Ok(request())
+    );
 }
 
 #[tokio::test]
@@ -264,7 +305,8 @@ async fn a_dead_peer_does_not_delay_calls_to_others() {
 
     let to_dead = async {
         let deadline = Instant::now() + Duration::from_millis(700);
-        let outcome = client.peers().call(&dead, ConnectionClass::Control, &request(), deadline).await;
+        let outcome =
+            client.peers().call(&dead, ConnectionClass::Control, &request(), deadline).await;
         assert_eq!(outcome, Err(CallError::Unreachable(UnreachableReason::Silent)));
         Instant::now()
     };
@@ -288,7 +330,10 @@ async fn callers_share_one_attempt_and_fail_fast_while_backing_off() {
 
     let calls = (0..50).map(|_| call(&client, &wrong_node));
     for outcome in futures_util::future::join_all(calls).await {
-        assert!(matches!(outcome, Err(CallError::Unreachable(UnreachableReason::WrongPeer { .. }))));
+        assert!(matches!(
+            outcome,
+            Err(CallError::Unreachable(UnreachableReason::WrongPeer { .. }))
+        ));
     }
     assert_eq!(client.shared.quinn.stats().outgoing_handshakes, 1);
 
@@ -318,13 +363,17 @@ async fn a_peer_that_was_away_is_used_again() {
     let address = reserved.local_addr().unwrap();
     let client = fixture.endpoint(Role::Client, "alice");
     let deadline = Instant::now() + Duration::from_millis(300);
-    let outcome = client.peers().call(&storage_at(1, address), ConnectionClass::Control, &request(), deadline).await;
+    let outcome = client
+        .peers()
+        .call(&storage_at(1, address), ConnectionClass::Control, &request(), deadline)
+        .await;
     assert_eq!(outcome, Err(CallError::Unreachable(UnreachableReason::Silent)));
 
     // Start the server on the address that was silent.
     drop(reserved);
     let settings = EndpointSettings { listen: address, ..loopback() };
-    let server = Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap();
+    let server =
+        Endpoint::bind(&fixture.world, fixture.identity(Role::Storage, "1"), settings).unwrap();
     serve(&fixture.world, &server, echo);
 
     let start = Instant::now();
@@ -347,7 +396,8 @@ async fn the_restart_of_a_killed_peer_is_noticed_at_once() {
 
     let to = storage(1, &server);
     let client = fixture.endpoint(Role::Client, "alice");
-    let mut exchange = client.peers().open(&to, ConnectionClass::Bulk, &request(), within(30)).await.unwrap();
+    let mut exchange =
+        client.peers().open(&to, ConnectionClass::Bulk, &request(), within(30)).await.unwrap();
 
     // Kill the server, and restart it on the same address.
     first_world.scope.kill();
@@ -366,7 +416,10 @@ async fn the_restart_of_a_killed_peer_is_noticed_at_once() {
     let start = Instant::now();
     exchange.send_message(&1u8).await.unwrap();
     assert_eq!(exchange.receive_message::<u8>().await, Err(CallError::Broken));
-    assert_eq!(client.peers().call(&to, ConnectionClass::Bulk, &request(), within(5)).await, Ok(request()));
+    assert_eq!(
+        client.peers().call(&to, ConnectionClass::Bulk, &request(), within(5)).await,
+        Ok(request())
+    );
     // The client notices the restart much earlier than by a timeout.
     assert!(start.elapsed() < Duration::from_secs(4), "{:?}", start.elapsed());
 }
@@ -382,7 +435,8 @@ async fn a_silent_control_connection_is_lost_after_two_seconds() {
     });
     let client = fixture.endpoint(Role::Client, "alice");
     let to = storage(1, &server);
-    let mut exchange = client.peers().open(&to, ConnectionClass::Control, &request(), within(30)).await.unwrap();
+    let mut exchange =
+        client.peers().open(&to, ConnectionClass::Control, &request(), within(30)).await.unwrap();
 
     // Kill the server but keep its socket open, so that the kernel reports no error to the client.
     world.scope.kill();
@@ -400,7 +454,8 @@ async fn a_peer_that_shuts_down_reports_it() {
     });
     let client = fixture.endpoint(Role::Client, "alice");
     let to = storage(1, &server);
-    let mut exchange = client.peers().open(&to, ConnectionClass::Control, &request(), within(30)).await.unwrap();
+    let mut exchange =
+        client.peers().open(&to, ConnectionClass::Control, &request(), within(30)).await.unwrap();
 
     let start = Instant::now();
     server.close().await;
@@ -418,7 +473,11 @@ async fn a_client_that_ends_right_after_closing_has_notified_its_peers() {
     let server = fixture.server(1, echo);
     let world = World::production("client");
     let client = bind(&world, fixture.identity(Role::Client, "alice"));
-    client.peers().call(&storage(1, &server), ConnectionClass::Bulk, &request(), within(30)).await.unwrap();
+    client
+        .peers()
+        .call(&storage(1, &server), ConnectionClass::Bulk, &request(), within(30))
+        .await
+        .unwrap();
     assert_eq!(server.connections(Role::Client), 1);
 
     client.close().await;

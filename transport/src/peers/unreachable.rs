@@ -1,7 +1,8 @@
-//! The reasons why there is no connection to a peer, and how one side reports its reason to the other.
+//! The reasons why there is no connection to a peer, and how one side reports its reason to the
+//! other.
 //!
-//! During the TLS handshake, a side refuses a certificate with a TLS alert. After the handshake, a side reports its
-//! reason with one of the close codes below.
+//! During the TLS handshake, a side refuses a certificate with a TLS alert. After the handshake, a
+//! side reports its reason with one of the close codes below.
 
 use crate::endpoint::close_connection;
 use dfs_core::id::{NodeId, Role};
@@ -19,7 +20,8 @@ pub enum CertificateFault {
     /// The certificate was issued by an authority that the checking side does not trust.
     #[error("it was issued by another authority")]
     UnknownAuthority,
-    /// The certificate has expired or is not valid yet, according to the clock of the side that checks it.
+    /// The certificate has expired or is not valid yet, according to the clock of the side that
+    /// checks it.
     #[error("it has expired or is not valid yet; renew it, and check both clocks")]
     Expired,
     /// The certificate was revoked.
@@ -31,7 +33,8 @@ pub enum CertificateFault {
     /// The certificate belongs to a metadata node that was removed from the cluster.
     #[error("its node was removed from the cluster; `dfs-cli meta add` takes it back")]
     Removed,
-    /// The role in the certificate does not allow this use: a client's certificate cannot be used by a server.
+    /// The role in the certificate does not allow this use: a client's certificate cannot be used
+    /// by a server.
     #[error("its role does not allow this use; a client's certificate cannot serve")]
     WrongUse,
     /// The certificate contains no valid name of a node or client.
@@ -141,7 +144,8 @@ const DECRYPT_ERROR: u64 = 51;
 const CERTIFICATE_REQUIRED: u64 = 116;
 
 impl UnreachableReason {
-    /// True if every retry will fail until an operator changes a certificate, a setting or the installed version.
+    /// True if every retry will fail until an operator changes a certificate, a setting or the
+    /// installed version.
     #[must_use]
     pub fn is_lasting(&self) -> bool {
         match self {
@@ -159,18 +163,25 @@ impl UnreachableReason {
 
     /// Returns why a connection was lost, or closed by the peer.
     pub(crate) fn of_lost(connection: &Connection) -> UnreachableReason {
-        connection.close_reason().map_or(UnreachableReason::Lost, |error| UnreachableReason::from(&error))
+        connection
+            .close_reason()
+            .map_or(UnreachableReason::Lost, |error| UnreachableReason::from(&error))
     }
 
-    /// Closes a connection and reports this reason to the peer. Does nothing if the connection is already closed.
+    /// Closes a connection and reports this reason to the peer. Does nothing if the connection is
+    /// already closed.
     pub(crate) fn close(&self, connection: &Connection) {
         let (code, reason) = match self {
             UnreachableReason::Hello(refusal) => (HELLO, wire::encode(&refusal.for_peer())),
-            UnreachableReason::PeerCertificate(CertificateFault::OtherDomain) => (OTHER_DOMAIN, Vec::new()),
+            UnreachableReason::PeerCertificate(CertificateFault::OtherDomain) => {
+                (OTHER_DOMAIN, Vec::new())
+            }
             UnreachableReason::PeerCertificate(CertificateFault::Expired) => (EXPIRED, Vec::new()),
             UnreachableReason::PeerCertificate(CertificateFault::Revoked) => (REVOKED, Vec::new()),
             UnreachableReason::PeerCertificate(CertificateFault::Removed) => (REMOVED, Vec::new()),
-            UnreachableReason::PeerCertificate(CertificateFault::Superseded) => (SUPERSEDED, Vec::new()),
+            UnreachableReason::PeerCertificate(CertificateFault::Superseded) => {
+                (SUPERSEDED, Vec::new())
+            }
             UnreachableReason::PeerCertificate(_) => (UNNAMED, Vec::new()),
             UnreachableReason::WrongPeer { .. } => (WRONG_PEER, Vec::new()),
             _ => (DONE, Vec::new()),
@@ -183,9 +194,8 @@ impl UnreachableReason {
     fn of_close(close: &quinn::ApplicationClose) -> UnreachableReason {
         match u32::try_from(close.error_code.into_inner()) {
             Ok(DONE) => UnreachableReason::Stopping,
-            Ok(HELLO) => {
-                Refusal::from_peer(&close.reason).map_or(UnreachableReason::NotAPeer, UnreachableReason::Hello)
-            }
+            Ok(HELLO) => Refusal::from_peer(&close.reason)
+                .map_or(UnreachableReason::NotAPeer, UnreachableReason::Hello),
             Ok(UNNAMED) => UnreachableReason::OwnCertificate(CertificateFault::Unnamed),
             Ok(OTHER_DOMAIN) => UnreachableReason::OwnCertificate(CertificateFault::OtherDomain),
             Ok(EXPIRED) => UnreachableReason::OwnCertificate(CertificateFault::Expired),
@@ -214,7 +224,9 @@ impl From<&ConnectionError> for UnreachableReason {
             ConnectionError::VersionMismatch => UnreachableReason::NotAPeer,
             ConnectionError::TimedOut => UnreachableReason::Silent,
             ConnectionError::Reset => UnreachableReason::Lost,
-            ConnectionError::LocallyClosed | ConnectionError::CidsExhausted => UnreachableReason::LocallyStopping,
+            ConnectionError::LocallyClosed | ConnectionError::CidsExhausted => {
+                UnreachableReason::LocallyStopping
+            }
         }
     }
 }
@@ -222,7 +234,9 @@ impl From<&ConnectionError> for UnreachableReason {
 impl From<ConnectError> for UnreachableReason {
     fn from(error: ConnectError) -> UnreachableReason {
         match error {
-            ConnectError::EndpointStopping | ConnectError::CidsExhausted => UnreachableReason::LocallyStopping,
+            ConnectError::EndpointStopping | ConnectError::CidsExhausted => {
+                UnreachableReason::LocallyStopping
+            }
             _ => UnreachableReason::BadAddress,
         }
     }

@@ -1,8 +1,10 @@
 //! Requests a new certificate for an endpoint from the metadata leader.
 //!
-//! A renewal is due after four months, or when a peer says that the issuer was revoked. It keeps the key, so a revoked key stays revoked.
+//! A renewal is due after four months, or when a peer says that the issuer was revoked. It keeps
+//! the key, so a revoked key stays revoked.
 //!
-//! The request uses separate connections that allow nothing but a renewal. Metadata nodes accept these even if the certificate's issuer is revoked.
+//! The request uses separate connections that allow nothing but a renewal. Metadata nodes accept
+//! these even if the certificate's issuer is revoked.
 
 use crate::address::HostAddress;
 use crate::endpoint::{BindError, Endpoint};
@@ -93,7 +95,9 @@ impl Renewer {
     pub async fn renew_if_due(&self) {
         let RenewalSchedule { failures, next_attempt } = &mut *self.schedule.lock().await;
         let world = self.endpoint.world();
-        if !self.endpoint.credentials().is_due(world.wall_clock.now()) || Instant::now() < *next_attempt {
+        if !self.endpoint.credentials().is_due(world.wall_clock.now())
+            || Instant::now() < *next_attempt
+        {
             return;
         }
 
@@ -116,7 +120,8 @@ impl Renewer {
         let renewal_endpoint = self.endpoint.for_renewal()?;
         let members = self.endpoint.members().into_iter().map(|member| member.address.into());
         let seeds = members.chain(self.seeds.clone()).collect();
-        let leader = MetadataLeader::new(renewal_endpoint.clone(), seeds, Patience::only(CALL_WITHIN));
+        let leader =
+            MetadataLeader::new(renewal_endpoint.clone(), seeds, Patience::only(CALL_WITHIN));
 
         let request = RenewCertificate { chain: self.endpoint.credentials().chain() };
         let reply = match self.ask_members(&renewal_endpoint, &request).await {
@@ -135,8 +140,13 @@ impl Renewer {
 
     /// Sends the request to all other metadata nodes at once, and returns the first certificate.
     ///
-    /// Only a metadata node whose issuer is revoked does this. It cannot rely on a leader, because the others may need its vote to elect one.
-    async fn ask_members(&self, renewal_endpoint: &Endpoint, request: &RenewCertificate) -> Option<CertificateChain> {
+    /// Only a metadata node whose issuer is revoked does this. It cannot rely on a leader, because
+    /// the others may need its vote to elect one.
+    async fn ask_members(
+        &self,
+        renewal_endpoint: &Endpoint,
+        request: &RenewCertificate,
+    ) -> Option<CertificateChain> {
         let identity = self.endpoint.credentials();
         if identity.peer().role != Role::Metadata || !identity.is_superseded() {
             return None;
@@ -145,9 +155,20 @@ impl Renewer {
         let peers = &renewal_endpoint.peers();
         let deadline = Instant::now() + CALL_WITHIN;
         let mut calls = FuturesUnordered::new();
-        for member in self.endpoint.members().into_iter().filter(|member| Some(member.node) != identity.peer().node()) {
-            let to = Destination { address: member.address, role: Role::Metadata, node: Some(member.node) };
-            calls.push(async move { peers.call(&to, ConnectionClass::Control, request, deadline).await });
+        for member in self
+            .endpoint
+            .members()
+            .into_iter()
+            .filter(|member| Some(member.node) != identity.peer().node())
+        {
+            let to = Destination {
+                address: member.address,
+                role: Role::Metadata,
+                node: Some(member.node),
+            };
+            calls.push(async move {
+                peers.call(&to, ConnectionClass::Control, request, deadline).await
+            });
         }
 
         while let Some(reply) = calls.next().await {

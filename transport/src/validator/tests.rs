@@ -48,10 +48,17 @@ async fn a_revocation_closes_and_refuses_only_the_connections_that_it_applies_to
     }
 
     // These entries apply to the first three peers only.
-    let entries = [Revoked::Key(peers[0].key_id()), Revoked::User("7".to_owned()), Revoked::Member(NodeId(7))];
+    let entries = [
+        Revoked::Key(peers[0].key_id()),
+        Revoked::User("7".to_owned()),
+        Revoked::Member(NodeId(7)),
+    ];
     server.validator().revoke(&entries);
     for (peer, connection) in peers.iter().zip(&connections).take(3) {
-        assert_eq!(end(connection).await, UnreachableReason::OwnCertificate(CertificateFault::Revoked));
+        assert_eq!(
+            end(connection).await,
+            UnreachableReason::OwnCertificate(CertificateFault::Revoked)
+        );
         assert_eq!(call(peer, &to).await, refused(CertificateFault::Revoked));
     }
     for (peer, connection) in peers.iter().zip(&connections).skip(3) {
@@ -59,11 +66,18 @@ async fn a_revocation_closes_and_refuses_only_the_connections_that_it_applies_to
     }
 
     server.validator().revoke(&[Revoked::Key(peers[5].key_id())]);
-    assert_eq!(end(&connections[5]).await, UnreachableReason::OwnCertificate(CertificateFault::Revoked));
+    assert_eq!(
+        end(&connections[5]).await,
+        UnreachableReason::OwnCertificate(CertificateFault::Revoked)
+    );
 
     peers[4].validator().revoke(&[Revoked::Key(server.key_id())]);
     let reason = UnreachableReason::PeerCertificate(CertificateFault::Revoked);
-    assert_eq!(call(&peers[4], &to).await, Err(CallError::Unreachable(reason)), "nothing is sent to a revoked server");
+    assert_eq!(
+        call(&peers[4], &to).await,
+        Err(CallError::Unreachable(reason)),
+        "nothing is sent to a revoked server"
+    );
 }
 
 #[tokio::test]
@@ -79,12 +93,17 @@ async fn a_removed_metadata_node_cannot_connect_unless_it_is_a_member() {
     let connection = connect(&node, &to).await;
 
     server.validator().set_members(BTreeSet::new());
-    assert_eq!(end(&connection).await, UnreachableReason::OwnCertificate(CertificateFault::Removed));
+    assert_eq!(
+        end(&connection).await,
+        UnreachableReason::OwnCertificate(CertificateFault::Removed)
+    );
     assert_eq!(call(&node, &to).await, refused(CertificateFault::Removed));
     timeout(CHECK_INTERVAL, server.validator().refused_member()).await.unwrap();
 
     serve(&fixture.world, &node, echo);
-    call(&server, &Destination { role: Role::Metadata, ..storage(3, &node) }).await.expect("it can be added again");
+    call(&server, &Destination { role: Role::Metadata, ..storage(3, &node) })
+        .await
+        .expect("it can be added again");
 
     server.validator().set_members(members);
     call(&fixture.endpoint(Role::Metadata, "3"), &to).await.unwrap();
@@ -112,17 +131,27 @@ async fn a_connection_ends_with_its_certificate_and_a_renewed_one_takes_over_bef
     let client = bind(&world, identity.clone());
     let to = storage(1, &server);
 
-    let mut open_exchange =
-        client.peers().open(&to, ConnectionClass::Control, &Echo(Vec::new()), within(10)).await.unwrap();
+    let mut open_exchange = client
+        .peers()
+        .open(&to, ConnectionClass::Control, &Echo(Vec::new()), within(10))
+        .await
+        .unwrap();
     open_exchange.receive_message::<Echo>().await.unwrap();
     let old_connection = connect(&client, &to).await;
 
-    assert!(identity.renew(&fixture.identity_at(Role::Client, "alice", last_moment), last_moment).unwrap());
+    assert!(
+        identity
+            .renew(&fixture.identity_at(Role::Client, "alice", last_moment), last_moment)
+            .unwrap()
+    );
     let new_connection = connect(&client, &to).await;
     assert_eq!(old_connection.close_reason(), None, "running requests can finish");
 
     clock.0.store(expiry.0, Ordering::Relaxed);
-    assert_eq!(end(&old_connection).await, UnreachableReason::OwnCertificate(CertificateFault::Expired));
+    assert_eq!(
+        end(&old_connection).await,
+        UnreachableReason::OwnCertificate(CertificateFault::Expired)
+    );
     assert_eq!((call(&client, &to).await, new_connection.close_reason()), (Ok(()), None));
 }
 
@@ -135,7 +164,9 @@ async fn a_client_refuses_another_cluster_than_the_one_that_it_expects() {
     let refusal = Err(CallError::Unreachable(UnreachableReason::Hello(Refusal::WrongCluster)));
     for (cluster, expected) in [(1, Ok(())), (2, refusal)] {
         let settings = EndpointSettings { cluster: Some(ClusterId(cluster)), ..loopback() };
-        let client = Endpoint::bind(&fixture.world, fixture.identity(Role::Client, "alice"), settings).unwrap();
+        let client =
+            Endpoint::bind(&fixture.world, fixture.identity(Role::Client, "alice"), settings)
+                .unwrap();
         assert_eq!(call(&client, &storage(1, &server)).await, expected);
     }
 }

@@ -76,7 +76,8 @@ pub struct Intensity {
 impl Intensity {
     /// Five restarts within a minute.
     ///
-    /// After more, the process exits, so that it can start again with clean memory or wait for an operator.
+    /// After more, the process exits, so that it can start again with clean memory or wait for an
+    /// operator.
     pub const DEFAULT: Intensity = Intensity { restarts: 5, within: Duration::from_secs(60) };
 }
 

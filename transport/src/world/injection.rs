@@ -1,4 +1,5 @@
-//! Makes a background task panic on request, so that tests and the simulator can check its supervision.
+//! Makes a background task panic on request, so that tests and the simulator can check its
+//! supervision.
 
 use super::scope::Scope;
 use crate::lock::Mutex;
@@ -57,10 +58,11 @@ impl PanicInjector {
 }
 
 impl Scope {
-    /// Makes one task with this name panic, anywhere in the process. Replaces an injected panic that is still pending.
+    /// Makes one task with this name panic, anywhere in the process. Replaces an injected panic
+    /// that is still pending.
     ///
-    /// Tasks with this name first take `steps` more steps. A step is one poll of a task, or one job of a worker. With
-    /// zero steps, a waiting task panics at once.
+    /// Tasks with this name first take `steps` more steps. A step is one poll of a task, or one job
+    /// of a worker. With zero steps, a waiting task panics at once.
     pub fn inject_panic(&self, task: TaskName, steps: u32) {
         self.injector().replace(Some(PendingPanic { task, steps_left: steps }));
         self.injector().armed.notify_waiters();

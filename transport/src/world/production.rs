@@ -1,5 +1,5 @@
-//! The production implementation of [`World`]: real threads, and the operating system's randomness, wall clock and UDP
-//! sockets.
+//! The production implementation of [`World`]: real threads, and the operating system's randomness,
+//! wall clock and UDP sockets.
 
 mod job_batches;
 
@@ -17,7 +17,8 @@ use std::time::SystemTime;
 
 /// The requested size of each socket's send buffer and receive buffer in the kernel.
 ///
-/// Each must hold a whole congestion window: with the default of 208 KiB, packets are lost even on loopback.
+/// Each must hold a whole congestion window: with the default of 208 KiB, packets are lost even on
+/// loopback.
 pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum length of a thread's name on Linux.
 const THREAD_NAME_MAX: usize = 15;
@@ -42,7 +43,8 @@ struct SystemWallClock;
 impl WallClock for SystemWallClock {
     #[allow(clippy::disallowed_methods, reason = "the one owner of the wall clock")]
     fn now(&self) -> WallTime {
-        let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let since_epoch =
+            SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         WallTime(whole_milliseconds(since_epoch))
     }
 }
@@ -52,7 +54,10 @@ impl WallClock for SystemWallClock {
 pub(crate) struct SystemEntropy;
 
 impl EntropySource for SystemEntropy {
-    #[allow(clippy::disallowed_methods, reason = "the one owner of the operating system's randomness")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the one owner of the operating system's randomness"
+    )]
     fn fill(&self, bytes: &mut [u8]) {
         getrandom::fill(bytes).expect("the operating system has randomness once it has started");
     }
@@ -84,10 +89,12 @@ impl Network for UdpNetwork {
 
     #[allow(clippy::disallowed_methods, reason = "the one owner of UDP sockets")]
     fn route_mtu(&self, address: SocketAddr) -> Option<usize> {
-        let wildcard = if address.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
+        let wildcard =
+            if address.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
         let socket = std::net::UdpSocket::bind((wildcard, 0)).ok()?;
 
-        // Connecting a UDP socket sends nothing, but selects the route. On Linux, `IP_MTU` works for IPv6 sockets too.
+        // Connecting a UDP socket sends nothing, but selects the route. On Linux, `IP_MTU` works
+        // for IPv6 sockets too.
         socket.connect(address).ok()?;
         getsockopt(&socket, sockopt::IpMtu).ok()?.try_into().ok()
     }
@@ -161,7 +168,8 @@ impl Offload for Threads {
             .name(name.to_owned())
             .spawn(move || owner.run_linked(TaskName::RuntimeThread, run))?;
 
-        // Give the thread its own scope, because suspensions are measured, and blocking jobs batched, per thread.
+        // Give the thread its own scope, because suspensions are measured, and blocking jobs
+        // batched, per thread.
         let scope = scope.for_thread(Arc::new(Threads::default()));
         let runtime = handle_receiver.recv().map_err(io::Error::other)??;
         Ok(TaskThread { scope, runtime, _running: Some(stop_sender) })
@@ -176,7 +184,8 @@ struct ThreadQueue(mpsc::Sender<Job>);
 
 impl WorkerQueue for ThreadQueue {
     fn post(&self, job: Job) {
-        // Sending fails if the thread has ended. The job is then dropped, and its caller gets `Killed`.
+        // Sending fails if the thread has ended. The job is then dropped, and its caller gets
+        // `Killed`.
         let _ = self.0.send(job);
     }
 }
@@ -203,7 +212,10 @@ mod tests {
         let full = 2 * SOCKET_BUFFER_BYTES;
         assert_eq!(buffer_warning(full, full), None);
         for (receive, send) in [(425_984, full), (full, 425_984)] {
-            assert!(buffer_warning(receive, send).is_some_and(|warning| warning.contains("to 212992 bytes")));
+            assert!(
+                buffer_warning(receive, send)
+                    .is_some_and(|warning| warning.contains("to 212992 bytes"))
+            );
         }
     }
 

@@ -37,7 +37,10 @@ impl quinn::Runtime for QuicRuntime {
         }
     }
 
-    fn wrap_udp_socket(&self, _: std::net::UdpSocket) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
+    fn wrap_udp_socket(
+        &self,
+        _: std::net::UdpSocket,
+    ) -> io::Result<Arc<dyn quinn::AsyncUdpSocket>> {
         Err(io::Error::other("the world's network creates the sockets"))
     }
 

@@ -1,8 +1,9 @@
 //! Running time: the time during which this process could run. Timeouts for peers use it.
 //!
-//! A process can be suspended, swapped out, or starved of CPU. It then receives nothing, which must not count against its peers.
-//! While a [`Stopwatch`] exists, a task of the scope wakes up every [`TICK`]. The time by which this task is late is a
-//! *standstill*. Stopwatches exclude it, so a standstill uses up at most one tick of a timeout.
+//! A process can be suspended, swapped out, or starved of CPU. It then receives nothing, which must
+//! not count against its peers. While a [`Stopwatch`] exists, a task of the scope wakes up every
+//! [`TICK`]. The time by which this task is late is a *standstill*. Stopwatches exclude it, so a
+//! standstill uses up at most one tick of a timeout.
 //!
 //! Do not use running time for leases, caches or other periods that another machine also measures.
 
@@ -94,7 +95,11 @@ impl Scope {
     ///
     /// # Errors
     /// [`Expired`] if the work has not ended by then.
-    pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Result<T, Expired> {
+    pub async fn timeout<T>(
+        &self,
+        limit: Duration,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Expired> {
         // Avoid starting a stopwatch if the work is ready at once.
         let mut work = pin!(work);
         if let Some(output) = work.as_mut().now_or_never() {
@@ -230,7 +235,11 @@ mod tests {
         scope.resume();
 
         assert_eq!(task.await, Ok(Err(Expired)));
-        assert!((3605 * SECOND - TICK..=3605 * SECOND).contains(&started_at.elapsed()), "{:?}", started_at.elapsed());
+        assert!(
+            (3605 * SECOND - TICK..=3605 * SECOND).contains(&started_at.elapsed()),
+            "{:?}",
+            started_at.elapsed()
+        );
 
         sleep(2 * TICK).await;
         assert_eq!(scope.task_count(), 0, "an idle process does not tick");

@@ -1,10 +1,10 @@
 //! Scopes: each owns all tasks of one node, and can pause or end them together.
 //!
-//! Each handle of a scope also has an *owner*, such as an actor. The owner fails when a background task that was spawned
-//! through its handle fails. `spawn.rs` describes the kinds of tasks.
+//! Each handle of a scope also has an *owner*, such as an actor. The owner fails when a background
+//! task that was spawned through its handle fails. `spawn.rs` describes the kinds of tasks.
 //!
-//! Inside a task, [`Scope::current`] returns the scope that spawned the task. Libraries that spawn tasks through a
-//! static function, such as the Raft library, need this.
+//! Inside a task, [`Scope::current`] returns the scope that spawned the task. Libraries that spawn
+//! tasks through a static function, such as the Raft library, need this.
 
 use super::failure::{TaskFailure, TaskStatistics};
 use super::injection::PanicInjector;
@@ -29,7 +29,8 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, JoinHandle};
 
-/// The error of a task or job that ended without a result: its node was killed, or the work panicked.
+/// The error of a task or job that ended without a result: its node was killed, or the work
+/// panicked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the work was ended before it had a result")]
 pub struct Killed;
@@ -40,11 +41,13 @@ impl From<Killed> for io::Error {
     }
 }
 
-/// Runs blocking work apart from the async tasks: on threads in production, with simulated delays in simulation.
+/// Runs blocking work apart from the async tasks: on threads in production, with simulated delays
+/// in simulation.
 pub trait Offload: Send + Sync + 'static {
     /// Creates a worker that runs blocking jobs one after another, until `scope` is killed.
     fn worker(&self, scope: &Scope, name: &str) -> Arc<dyn WorkerQueue>;
-    /// Runs a blocking job concurrently with other jobs. The job does not run if `scope` was killed.
+    /// Runs a blocking job concurrently with other jobs. The job does not run if `scope` was
+    /// killed.
     fn blocking(&self, scope: &Scope, job: Job);
     /// Implements [`Scope::thread`].
     fn thread(&self, scope: &Scope, name: &str) -> io::Result<TaskThread>;
@@ -134,7 +137,8 @@ impl Scope {
     /// Waits until one of the owner's background tasks fails, and returns the first failure.
     pub async fn failed(&self) -> TaskFailure {
         let mut failures = self.owner.subscribe();
-        let failure = failures.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone());
+        let failure =
+            failures.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone());
         failure.expect("this handle keeps the channel open")
     }
 
@@ -162,7 +166,11 @@ impl Scope {
     /// Reports the panic of the background task `task` to the scope's owner.
     ///
     /// If `task` is `None`, a request panicked, which is only counted.
-    pub(super) fn report_panic(&self, task: Option<TaskName>, payload: &(dyn Any + Send)) -> Killed {
+    pub(super) fn report_panic(
+        &self,
+        task: Option<TaskName>,
+        payload: &(dyn Any + Send),
+    ) -> Killed {
         match task {
             Some(task) => self.fail(TaskFailure::from_panic(task, payload)),
             None => self.statistics().lock().request_panics += 1,
@@ -197,7 +205,8 @@ impl Scope {
         &self.inner.name
     }
 
-    /// Returns the scope that spawned the current task, or `None` if the task was spawned without a scope.
+    /// Returns the scope that spawned the current task, or `None` if the task was spawned without a
+    /// scope.
     #[must_use]
     pub fn current() -> Option<Scope> {
         CURRENT.try_with(Scope::clone).ok()
@@ -225,7 +234,8 @@ impl Scope {
             id
         };
 
-        // Spawn without the lock. A runtime that shuts down drops the future at once, and that takes the lock too.
+        // Spawn without the lock. A runtime that shuts down drops the future at once, and that
+        // takes the lock too.
         let registration = TaskRegistration { scope: self.clone(), id };
         let future = ScopedFuture { name, future: Some(future), registration };
         let handle = tokio::spawn(CURRENT.scope(self.clone(), future));
@@ -244,7 +254,8 @@ impl Scope {
         Task(handle)
     }
 
-    /// Creates a worker that runs blocking jobs one after another. If a job panics, the scope's owner fails.
+    /// Creates a worker that runs blocking jobs one after another. If a job panics, the scope's
+    /// owner fails.
     #[must_use]
     pub fn worker(&self, task: TaskName) -> Worker {
         Worker::new(self, task, self.inner.offload.worker(self, task.as_str()))
@@ -270,7 +281,8 @@ impl Scope {
     /// [`Killed`] if the node was killed.
     ///
     /// # Panics
-    /// If `work` panics. The job is a part of the calling task, so it is supervised in the same way.
+    /// If `work` panics. The job is a part of the calling task, so it is supervised in the same
+    /// way.
     pub fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -280,8 +292,12 @@ impl Scope {
 
     /// Implements [`Scope::blocking`].
     ///
-    /// The work is boxed, so that this function is compiled once per result type, not once per caller.
-    async fn run_blocking<T: Send + 'static>(&self, work: Box<dyn FnOnce() -> T + Send>) -> Result<T, Killed> {
+    /// The work is boxed, so that this function is compiled once per result type, not once per
+    /// caller.
+    async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: Box<dyn FnOnce() -> T + Send>,
+    ) -> Result<T, Killed> {
         let (sender, receiver) = oneshot::channel();
         self.inner.offload.blocking(
             self,
@@ -298,7 +314,8 @@ impl Scope {
         Ok(outcome.unwrap_or_else(|payload| resume_unwind(payload)))
     }
 
-    /// Ends all tasks of this scope. Tasks spawned later never run, and results of blocking work are dropped.
+    /// Ends all tasks of this scope. Tasks spawned later never run, and results of blocking work
+    /// are dropped.
     pub fn kill(&self) {
         let abort_handles: Vec<_> = {
             let mut tasks = self.inner.tasks.lock();
@@ -334,7 +351,8 @@ impl Scope {
 
     /// Pauses all tasks, including tasks spawned later, until [`Scope::resume`].
     ///
-    /// Paused tasks can still be killed. Blocking jobs on threads and futures run by [`Scope::enter`] continue.
+    /// Paused tasks can still be killed. Blocking jobs on threads and futures run by
+    /// [`Scope::enter`] continue.
     pub fn pause(&self) {
         let _tasks = self.inner.tasks.lock();
         self.inner.paused.store(true, Ordering::Relaxed);
@@ -395,7 +413,8 @@ impl Drop for TaskRegistration {
             tasks.woken.remove(&self.id)
         };
 
-        // Drop the waker outside the lock. It may be the last owner of its task, whose destructor takes the lock again.
+        // Drop the waker outside the lock. It may be the last owner of its task, whose destructor
+        // takes the lock again.
         drop(waker);
     }
 }
@@ -414,13 +433,15 @@ impl<T> Future for ScopedFuture<T> {
     type Output = Result<T, Killed>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let ScopedFuture { name, future, registration: TaskRegistration { scope, id } } = &mut *self;
+        let ScopedFuture { name, future, registration: TaskRegistration { scope, id } } =
+            &mut *self;
         let Some(future) = future else { return Poll::Pending };
         if scope.must_wait(*id, cx) {
             return Poll::Pending;
         }
 
-        // Report a panic while still holding the turn lock, so that no other task runs before the owner has failed.
+        // Report a panic while still holding the turn lock, so that no other task runs before the
+        // owner has failed.
         scope.in_turn(|| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
             Ok(poll) => poll.map(Ok),
             Err(payload) => Poll::Ready(Err(scope.report_panic(*name, &*payload))),

@@ -7,10 +7,11 @@
 //! | [`Scope::spawn_restartable`] | a library's loop that can safely start over | it restarts | it cannot |
 //! | [`Scope::spawn_request`] | one request or connection | the panic is counted | nothing |
 //!
-//! The *owner* is whoever waits in [`Scope::failed`]: usually the supervisor of an actor, or else the process. The words
-//! *permanent* and *transient* are those of Erlang/OTP.
+//! The *owner* is whoever waits in [`Scope::failed`]: usually the supervisor of an actor, or else
+//! the process. The words *permanent* and *transient* are those of Erlang/OTP.
 //!
-//! Each method boxes its future first, so that the rest is compiled once per output type, not once per future.
+//! Each method boxes its future first, so that the rest is compiled once per output type, not once
+//! per future.
 
 use super::failure::{Intensity, RestartBudget, TaskFailure};
 use super::scope::{Killed, OwnedTask, Scope, Task};
@@ -30,7 +31,8 @@ use tokio::time::{Instant, sleep};
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 impl Scope {
-    /// Spawns a task that must run until its handle is dropped. If it panics or returns, the scope's owner fails.
+    /// Spawns a task that must run until its handle is dropped. If it panics or returns, the
+    /// scope's owner fails.
     ///
     /// The future returns the reason why it cannot continue, or [`Infallible`] if there is none.
     pub fn spawn_permanent(
@@ -39,7 +41,8 @@ impl Scope {
         future: impl Future<Output: Display> + Send + 'static,
     ) -> OwnedTask<()> {
         let scope = self.clone();
-        let future = future.map(move |reason| scope.fail(TaskFailure::Ended { task, reason: reason.to_string() }));
+        let future = future
+            .map(move |reason| scope.fail(TaskFailure::Ended { task, reason: reason.to_string() }));
 
         self.spawn_linked(task, Box::pin(future)).owned()
     }
@@ -53,24 +56,35 @@ impl Scope {
         self.spawn_linked(task, Box::pin(future))
     }
 
-    /// Spawns a loop, and calls `start` again if it panics. After too many restarts, the scope's owner fails.
+    /// Spawns a loop, and calls `start` again if it panics. After too many restarts, the scope's
+    /// owner fails.
     ///
-    /// This is for libraries that also run without a supervisor, such as the client. A panic at any point of the loop
-    /// must leave shared state that the next start can use.
-    pub fn spawn_restartable<F>(&self, task: TaskName, mut start: impl FnMut() -> F + Send + 'static) -> OwnedTask<()>
+    /// This is for libraries that also run without a supervisor, such as the client. A panic at any
+    /// point of the loop must leave shared state that the next start can use.
+    pub fn spawn_restartable<F>(
+        &self,
+        task: TaskName,
+        mut start: impl FnMut() -> F + Send + 'static,
+    ) -> OwnedTask<()>
     where
         F: Future<Output = Infallible> + Send + 'static,
     {
         let scope = self.clone();
-        let restarts = async move { scope.restart_after_panics(task, &mut || Box::pin(start())).await };
+        let restarts =
+            async move { scope.restart_after_panics(task, &mut || Box::pin(start())).await };
 
         self.spawn_task(Some(task), Box::pin(restarts)).owned()
     }
 
-    /// Spawns a task that serves one request or connection. A panic is counted, and fails only this task.
+    /// Spawns a task that serves one request or connection. A panic is counted, and fails only this
+    /// task.
     ///
-    /// Nothing but that request may depend on the task: it must release what it holds when it is dropped.
-    pub fn spawn_request<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> Task<T> {
+    /// Nothing but that request may depend on the task: it must release what it holds when it is
+    /// dropped.
+    pub fn spawn_request<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> Task<T> {
         self.spawn_task(None, Box::pin(future))
     }
 
@@ -87,7 +101,8 @@ impl Scope {
         outcome.map_err(|payload| self.report_panic(Some(task), &*payload))
     }
 
-    /// Runs a part of one request on the calling thread. A panic is counted, and fails only that request.
+    /// Runs a part of one request on the calling thread. A panic is counted, and fails only that
+    /// request.
     ///
     /// # Errors
     /// [`Killed`] if `work` panicked.
@@ -96,7 +111,11 @@ impl Scope {
     }
 
     /// Spawns a background task whose panic fails the scope's owner.
-    fn spawn_linked<T: Send + 'static>(&self, task: TaskName, future: BoxFuture<'static, T>) -> Task<T> {
+    fn spawn_linked<T: Send + 'static>(
+        &self,
+        task: TaskName,
+        future: BoxFuture<'static, T>,
+    ) -> Task<T> {
         self.spawn_task(Some(task), Box::pin(self.clone().with_injected_panics(task, future)))
     }
 

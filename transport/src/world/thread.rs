@@ -1,6 +1,7 @@
 //! Additional threads for async tasks.
 //!
-//! In production, each thread has its own runtime. In a simulation, their tasks run on the same runtime as all others.
+//! In production, each thread has its own runtime. In a simulation, their tasks run on the same
+//! runtime as all others.
 
 use super::scope::Scope;
 use tokio::runtime::Handle;
@@ -24,7 +25,8 @@ impl TaskThread {
 
     /// Calls `start` on the calling thread, but in the context of this thread's runtime.
     ///
-    /// The tasks that `start` spawns in the given scope, and the sockets that it opens, belong to this `TaskThread`.
+    /// The tasks that `start` spawns in the given scope, and the sockets that it opens, belong to
+    /// this `TaskThread`.
     pub fn enter<T>(&self, start: impl FnOnce(&Scope) -> T) -> T {
         let _runtime_guard = self.runtime.enter();
         start(&self.scope)

@@ -1,7 +1,8 @@
 //! Lets another thread start tasks, taking turns with a single-threaded runtime.
 //!
-//! Waking the runtime costs more than handling a typical FUSE request. So the thread that receives the request polls its task once,
-//! if no other task of the scope is running. Tasks still never run at the same time, and begin in the order of their requests.
+//! Waking the runtime costs more than handling a typical FUSE request. So the thread that receives
+//! the request polls its task once, if no other task of the scope is running. Tasks still never run
+//! at the same time, and begin in the order of their requests.
 
 use super::scope::Scope;
 use crate::gauge::Gauge;
@@ -31,11 +32,17 @@ pub struct TaskStarter {
 impl Scope {
     /// Returns a handle through which another thread can start tasks.
     ///
-    /// The current runtime must be single-threaded. From now on, code outside of tasks must use [`Scope::in_turn`] to access state that it shares with tasks.
+    /// The current runtime must be single-threaded. From now on, code outside of tasks must use
+    /// [`Scope::in_turn`] to access state that it shares with tasks.
     #[must_use]
     pub fn starter(&self) -> TaskStarter {
         let turns = self.turns().get_or_init(Arc::default).clone();
-        TaskStarter { scope: self.clone(), runtime: Handle::current(), turns, unstarted: Gauge::default() }
+        TaskStarter {
+            scope: self.clone(),
+            runtime: Handle::current(),
+            turns,
+            unstarted: Gauge::default(),
+        }
     }
 
     /// Calls `work` while no [`TaskStarter`] runs a task.
@@ -59,8 +66,11 @@ impl TaskStarter {
             return;
         };
 
-        // Poll the task once. A no-op waker is enough, because the runtime polls a pending task again with a real one. A panic fails only this task.
-        let poll = || self.scope.as_current(|| task.as_mut().poll(&mut Context::from_waker(Waker::noop())));
+        // Poll the task once. A no-op waker is enough, because the runtime polls a pending task
+        // again with a real one. A panic fails only this task.
+        let poll = || {
+            self.scope.as_current(|| task.as_mut().poll(&mut Context::from_waker(Waker::noop())))
+        };
         match catch_unwind(AssertUnwindSafe(poll)) {
             Ok(Poll::Pending) => drop(self.scope.spawn_request(task)),
             Ok(Poll::Ready(())) => drop(task),

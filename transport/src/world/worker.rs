@@ -1,13 +1,14 @@
 //! Workers, each of which runs blocking jobs one after another.
 //!
-//! In production a worker is a thread. In simulation a worker is a task that waits a random time before and after each job.
-//! Jobs therefore queue up as they do at a real disk, and a simulated crash can happen between a write and its
-//! completion.
+//! In production a worker is a thread. In simulation a worker is a task that waits a random time
+//! before and after each job. Jobs therefore queue up as they do at a real disk, and a simulated
+//! crash can happen between a write and its completion.
 //!
-//! The jobs of a worker share state, which a panic may leave half changed. So a panic fails the worker's owner, and no
-//! further job runs.
+//! The jobs of a worker share state, which a panic may leave half changed. So a panic fails the
+//! worker's owner, and no further job runs.
 //!
-//! The queue of a worker has no limit of its own. Callers limit it: they post jobs only for requests that hold a permit.
+//! The queue of a worker has no limit of its own. Callers limit it: they post jobs only for
+//! requests that hold a permit.
 
 use super::scope::{Killed, Scope};
 use crate::gauge::Gauge;
@@ -17,7 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::oneshot;
 
-/// Passes the result of a job to the caller. Runs after the job, unless the node was killed meanwhile.
+/// Passes the result of a job to the caller. Runs after the job, unless the node was killed
+/// meanwhile.
 pub type Delivery = Box<dyn FnOnce() + Send>;
 
 /// Blocking work. Returns a function that passes the result to the caller.
@@ -75,7 +77,11 @@ impl WorkerLink {
 impl Worker {
     /// Creates a handle to the worker that takes its jobs from `queue`.
     pub(super) fn new(scope: &Scope, task: TaskName, queue: Arc<dyn WorkerQueue>) -> Worker {
-        let link = Arc::new(WorkerLink { scope: scope.clone(), task, has_panicked: AtomicBool::new(false) });
+        let link = Arc::new(WorkerLink {
+            scope: scope.clone(),
+            task,
+            has_panicked: AtomicBool::new(false),
+        });
         Worker { link, queue, waiting: Gauge::default(), unfinished: Gauge::default() }
     }
 
@@ -95,7 +101,10 @@ impl Worker {
     ///
     /// # Errors
     /// [`Killed`] if the node was killed, or this job or an earlier one panicked.
-    pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Killed> {
+    pub async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Killed> {
         let (sender, receiver) = oneshot::channel();
         self.post(work, |outcome| {
             let _ = sender.send(outcome);

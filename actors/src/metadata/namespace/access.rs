@@ -4,10 +4,14 @@
 
 use super::NamespaceServer;
 use dfs_core::format::Behaviour;
-use dfs_core::meta::{Access, Caller, LogCommand, MetadataError, Outcome, Proposal, RecordEvents, StateReader};
+use dfs_core::meta::{
+    Access, Caller, LogCommand, MetadataError, Outcome, Proposal, RecordEvents, StateReader,
+};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Requirement;
-use dfs_core::wire::metadata::{AddUser, Decision, Event, ListEntry, Once, SetAttributes, SetUpUser, is_acl};
+use dfs_core::wire::metadata::{
+    AddUser, Decision, Event, ListEntry, Once, SetAttributes, SetUpUser, is_acl,
+};
 use dfs_core::wire::request::NAMESPACE;
 use futures_util::FutureExt;
 
@@ -34,7 +38,8 @@ impl NamespaceServer {
 
     /// Checks that the caller is an observer, if `method` requires that.
     ///
-    /// The check is here because actors answer most of these requests without asking the state machine.
+    /// The check is here because actors answer most of these requests without asking the state
+    /// machine.
     pub(super) async fn check_observer(&self, method: u8, caller: &Caller) -> Result<(), Refusal> {
         if caller.is_privileged() || NAMESPACE.requirement(method) != Some(Requirement::Observer) {
             return Ok(());
@@ -42,13 +47,21 @@ impl NamespaceServer {
         self.look_up(caller, |access| Ok(access.require_observer()?)).await
     }
 
-    pub(super) async fn add_user(&self, request: Once<AddUser>, client: &Caller) -> Result<(), Refusal> {
+    pub(super) async fn add_user(
+        &self,
+        request: Once<AddUser>,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
         let new_user = request.request.clone();
         self.look_up(client, move |access| access.check_home(&new_user)).await?;
         self.record(client, request).await.map(drop)
     }
 
-    pub(super) async fn set_up_user(&self, request: Once<SetUpUser>, client: &Caller) -> Result<(), Refusal> {
+    pub(super) async fn set_up_user(
+        &self,
+        request: Once<SetUpUser>,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
         let new_user = request.request.user.clone();
         self.look_up(client, move |access| access.check_home(&new_user)).await?;
         self.record(client, request).await.map(drop)
@@ -64,7 +77,8 @@ impl NamespaceServer {
     ) -> Result<ListEntry, Refusal> {
         let level = self.raft.state().level;
         let needed = Behaviour::CommonFacts.level();
-        let changes_acl = request.request.extended.as_ref().is_some_and(|change| is_acl(&change.name));
+        let changes_acl =
+            request.request.extended.as_ref().is_some_and(|change| is_acl(&change.name));
         if changes_acl && level < needed {
             return Err(Refusal::LevelTooLow { needed, level });
         }
@@ -78,16 +92,22 @@ impl NamespaceServer {
         client: &Caller,
         command: C,
     ) -> impl Future<Output = Result<C::Outcome, Refusal>> {
-        self.record_proposal(client, command.into()).map(|outcome| C::outcome(outcome?).ok_or(Refusal::Internal))
+        self.record_proposal(client, command.into())
+            .map(|outcome| C::outcome(outcome?).ok_or(Refusal::Internal))
     }
 
     /// The non-generic part of [`Self::record`].
-    async fn record_proposal(&self, client: &Caller, proposal: Proposal) -> Result<Outcome, Refusal> {
+    async fn record_proposal(
+        &self,
+        client: &Caller,
+        proposal: Proposal,
+    ) -> Result<Outcome, Refusal> {
         if self.raft.state().level.has(Behaviour::EventsInApply) {
             return self.raft.write_proposal(client, proposal).await;
         }
 
-        // At older format levels, the leader adds the events after the write. Do both in a separate task, so that a caller cannot suppress the events by setting a short deadline.
+        // At older format levels, the leader adds the events after the write. Do both in a separate
+        // task, so that a caller cannot suppress the events by setting a short deadline.
         let raft = self.raft.clone();
         let events = self.events.clone();
         let client = client.clone();

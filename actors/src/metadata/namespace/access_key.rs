@@ -5,7 +5,8 @@ use dfs_core::meta::{self, Caller};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AccessKey, AccessKeyInfo, BucketRefusal, CreateAccessKey, Decision, ExportKeySecret, KeySecret, Once,
+    AccessKey, AccessKeyInfo, BucketRefusal, CreateAccessKey, Decision, ExportKeySecret, KeySecret,
+    Once,
 };
 use dfs_core::wire::request::NAMESPACE;
 use dfs_engine::audit;
@@ -21,12 +22,18 @@ impl NamespaceServer {
         let salt = self.entropy.number();
         self.check_space_for(key).await?;
 
-        let command = self.read(client, move |access| access.seal_access_key(request, salt)).await?;
+        let command =
+            self.read(client, move |access| access.seal_access_key(request, salt)).await?;
         let AccessKeyInfo { id, salt, .. } = self.record(client, key.of(command)).await?;
 
         let access_key = self.raft.look_up(move |view| meta::access_key(view, &id)).await?;
-        // Compare the salts before returning the secret. A retry gets the first attempt's result, and by then the id may belong to another user's key.
-        if access_key.info.salt == salt { Ok(access_key) } else { Err(BucketRefusal::NoSuchAccessKey.into()) }
+        // Compare the salts before returning the secret. A retry gets the first attempt's result,
+        // and by then the id may belong to another user's key.
+        if access_key.info.salt == salt {
+            Ok(access_key)
+        } else {
+            Err(BucketRefusal::NoSuchAccessKey.into())
+        }
     }
 
     pub(super) async fn export_secret(&self, client: &Caller) -> Result<KeySecret, Refusal> {

@@ -9,12 +9,20 @@ use dfs_core::wire::metadata::{BackupPage, NodeMode, ReadBackup};
 use dfs_transport::identity::PeerIdentity;
 
 impl NamespaceServer {
-    pub(super) async fn read_backup(&self, request: ReadBackup, sender: PeerIdentity) -> Result<BackupPage, Refusal> {
+    pub(super) async fn read_backup(
+        &self,
+        request: ReadBackup,
+        sender: PeerIdentity,
+    ) -> Result<BackupPage, Refusal> {
         // Only the leader knows which storage nodes it chose to keep backups.
         self.raft.check_leadership()?;
 
         if let (Role::Storage, Some(node)) = (sender.role, sender.node()) {
-            let is_registered = self.raft.storage_nodes().get(node).is_some_and(|node| node.mode != NodeMode::Removed);
+            let is_registered = self
+                .raft
+                .storage_nodes()
+                .get(node)
+                .is_some_and(|node| node.mode != NodeMode::Removed);
             if !is_registered || !self.backups.is_chosen(node) {
                 return Err(Refusal::NotPermitted);
             }

@@ -11,7 +11,11 @@ use dfs_core::wire::metadata::{
 
 impl NamespaceServer {
     /// Commits uploaded data to a file in a single log entry.
-    pub(super) async fn commit(&self, request: Once<Commit>, client: &Caller) -> Result<Committed, Refusal> {
+    pub(super) async fn commit(
+        &self,
+        request: Once<Commit>,
+        client: &Caller,
+    ) -> Result<Committed, Refusal> {
         let Once { key, request: mut commit } = request;
         let mut finished_upload = None;
         let mut small_blob = None;
@@ -23,7 +27,12 @@ impl NamespaceServer {
                 small_blob = Some(small.prepared.placement.blob.number);
                 let blob = self.confirm(*small, client).await?;
                 if is_prepared_ahead {
-                    self.check_prepared(key.of(commit.clone().with_upload(None)), blob.replication, client).await?;
+                    self.check_prepared(
+                        key.of(commit.clone().with_upload(None)),
+                        blob.replication,
+                        client,
+                    )
+                    .await?;
                 }
                 Some(CheckedUpload::Small(Box::new(blob)))
             }
@@ -33,7 +42,8 @@ impl NamespaceServer {
                 Some(CheckedUpload::Open(open))
             }
             None if matches!(commit.target, CommitTarget::Inode(_)) => None,
-            // Check the metadata's free space. For a commit with an upload, this happened before the data was sent.
+            // Check the metadata's free space. For a commit with an upload, this happened before
+            // the data was sent.
             None => {
                 self.check_space_for(key).await?;
                 None
@@ -42,7 +52,9 @@ impl NamespaceServer {
 
         let result = self.raft.write_for(client, key.of(commit.with_upload(upload))).await;
 
-        if let (Err(Refusal::CopiesPending { .. }), Some(finished_upload)) = (&result, finished_upload) {
+        if let (Err(Refusal::CopiesPending { .. }), Some(finished_upload)) =
+            (&result, finished_upload)
+        {
             self.record_reports(finished_upload, client).await?;
         }
 
@@ -69,7 +81,8 @@ impl NamespaceServer {
         let command = PlaceGroup { blob, nonce, group, epoch, reports, nodes: Vec::new() };
 
         match self.raft.write_for(client, command).await {
-            // Another attempt may have committed the upload meanwhile. The client learns that when it retries.
+            // Another attempt may have committed the upload meanwhile. The client learns that when
+            // it retries.
             Ok(_) | Err(Refusal::UploadGone) => Ok(()),
             Err(refusal) => Err(refusal),
         }

@@ -29,7 +29,10 @@ macro_rules! dispatch {
 }
 
 /// Decodes a request, passes it to `handler`, and returns a future for the encoded reply.
-fn start<'a, R: Request, F>(inbound: &InboundRequest, handler: impl FnOnce(R) -> F) -> Result<PendingReply<'a>, Refusal>
+fn start<'a, R: Request, F>(
+    inbound: &InboundRequest,
+    handler: impl FnOnce(R) -> F,
+) -> Result<PendingReply<'a>, Refusal>
 where
     F: Future<Output = Result<R::Reply, Refusal>> + Send + 'a,
 {
@@ -88,7 +91,8 @@ impl NamespaceServer {
                 raft.write_for(client, request).await
             },
             Once<ChangeSnapshot> => async move {
-                // Start the cleanup now: snapshot comparisons wait until a deleted snapshot's rows are gone.
+                // Start the cleanup now: snapshot comparisons wait until a deleted snapshot's rows
+                // are gone.
                 raft.write_for(client, request).await.inspect(|()| self.freed.wake())
             },
             Once<SetSnapshotSchedule> => raft.write_for(client, request),
@@ -176,7 +180,8 @@ impl NamespaceServer {
             ListGrants => self.read(client, move |access| access.list_grants(&request)),
             ShowGrants => self.read(client, move |access| access.show_grants(&request)),
 
-            // Buckets and objects. The data of objects and parts arrives through an ordinary `Commit`.
+            // Buckets and objects. The data of objects and parts arrives through an ordinary
+            // `Commit`.
             Once<CreateBucket> => self.create_bucket(request, client),
             Once<RemoveBucket> => self.record(client, request),
             Once<SetBucketOwner> => self.record(client, request),
@@ -233,7 +238,11 @@ impl NamespaceServer {
         }
     }
 
-    async fn list_deleted(&self, request: ListDeleted, client: &Caller) -> Result<DeletedPage, Refusal> {
+    async fn list_deleted(
+        &self,
+        request: ListDeleted,
+        client: &Caller,
+    ) -> Result<DeletedPage, Refusal> {
         let now = self.raft.cluster_time();
         self.read(client, move |access| access.list_deleted(now, &request)).await
     }

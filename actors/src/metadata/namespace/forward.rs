@@ -36,13 +36,17 @@ impl NamespaceServer {
         let destination = Destination { address, role: Role::Metadata, node: Some(node) };
         let client = inbound.peer.name.clone();
         let role = inbound.peer.role;
-        let forwarded = ServeForwarded { client, role, key: inbound.key, build: inbound.build, request };
+        let forwarded =
+            ServeForwarded { client, role, key: inbound.key, build: inbound.build, request };
         let silence_max = Duration::from_millis(METADATA_ATTEMPT_MS);
 
         // Use the bulk connection, so that client requests cannot delay Raft messages.
         let class = ConnectionClass::Bulk;
-        let result =
-            self.endpoint.peers().open_patiently(&destination, class, &forwarded, silence_max, inbound.deadline).await;
+        let result = self
+            .endpoint
+            .peers()
+            .open_patiently(&destination, class, &forwarded, silence_max, inbound.deadline)
+            .await;
         let mut exchange = result.map_err(|_| Refusal::Unavailable)?;
         exchange.finish().await.map_err(|_| Refusal::Unavailable)?;
         Ok(exchange)

@@ -44,7 +44,8 @@ struct HostContact {
 impl NamespaceServer {
     /// Drops expired reports, and runs `work` on the rest.
     ///
-    /// The second argument of `work` is true once every running service has had time to report to this leader.
+    /// The second argument of `work` is true once every running service has had time to report to
+    /// this leader.
     fn with_contacts<T>(&self, work: impl FnOnce(&mut Contacts, bool) -> T) -> T {
         let term = self.raft.leadership().term;
         let mut contacts = self.contacts.0.lock();
@@ -79,11 +80,13 @@ impl NamespaceServer {
         description.nodes.retain(|node| host.nodes.contains_key(&node.name));
 
         let storage_nodes = description.nodes.iter().filter(|node| node.name.role == Role::Storage);
-        let addresses: BTreeMap<NodeId, _> = storage_nodes.map(|node| (node.name.id, node.address.ip())).collect();
+        let addresses: BTreeMap<NodeId, _> =
+            storage_nodes.map(|node| (node.name.id, node.address.ip())).collect();
         let status = self.watcher.status(addresses.keys().copied().collect(), deadline).await?;
         let status: BTreeMap<NodeId, _> = addresses.keys().copied().zip(status).collect();
 
-        // Ignore the report if one of the nodes is alive at another address: the sender is a clone of the machine. A machine that has moved is accepted once its nodes register again.
+        // Ignore the report if one of the nodes is alive at another address: the sender is a clone
+        // of the machine. A machine that has moved is accepted once its nodes register again.
         let registered_nodes = self.raft.storage_nodes();
         let runs_elsewhere = |(node, reported_ip): (&NodeId, &IpAddr)| {
             registered_nodes.get(*node).is_some_and(|record| *reported_ip != record.address.ip())
@@ -97,12 +100,15 @@ impl NamespaceServer {
             if description.is_stopping {
                 contacts.hosts.remove(&name);
             } else {
-                let contact = HostContact { received_at: Instant::now(), running_gateways: gateways };
+                let contact =
+                    HostContact { received_at: Instant::now(), running_gateways: gateways };
                 contacts.hosts.insert(name.clone(), contact);
             }
         });
 
-        if stored_description.as_ref() != Some(&description) && self.raft.state().level >= FormatLevel::SECOND {
+        if stored_description.as_ref() != Some(&description)
+            && self.raft.state().level >= FormatLevel::SECOND
+        {
             self.raft.write(DescribeHost { name, description }).await?;
         }
 
@@ -119,11 +125,20 @@ impl NamespaceServer {
     }
 
     /// Returns the state of each gateway that the hosts have described.
-    pub(super) async fn gateways(&self, described: &DescribedNodes) -> Result<Vec<GatewayInfo>, Refusal> {
+    pub(super) async fn gateways(
+        &self,
+        described: &DescribedNodes,
+    ) -> Result<Vec<GatewayInfo>, Refusal> {
         let now = self.raft.cluster_time();
-        let excused = self.raft.read_local(move |view| meta::excused_members(view, Role::Gateway, now)).await?;
-        let gateways =
-            described.0.values().filter(|entry| entry.node.name.role == Role::Gateway).take(DESCRIBED_NODES_MAX);
+        let excused = self
+            .raft
+            .read_local(move |view| meta::excused_members(view, Role::Gateway, now))
+            .await?;
+        let gateways = described
+            .0
+            .values()
+            .filter(|entry| entry.node.name.role == Role::Gateway)
+            .take(DESCRIBED_NODES_MAX);
 
         self.with_contacts(|contacts, is_complete| {
             let describe = |gateway: &DescribedNode| {

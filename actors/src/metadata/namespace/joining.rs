@@ -4,15 +4,18 @@ use super::NamespaceServer;
 use dfs_core::format::Behaviour;
 use dfs_core::id::{KeyId, NodeName, Role};
 use dfs_core::limit::{
-    CERTIFICATE_VALIDITY_MS, INVITATION_VALIDITY_MAX_MS, JOIN_CLOCK_DIFFERENCE_MAX_MS, JOINED_NODES_MAX,
+    CERTIFICATE_VALIDITY_MS, INVITATION_VALIDITY_MAX_MS, JOIN_CLOCK_DIFFERENCE_MAX_MS,
+    JOINED_NODES_MAX,
 };
-use dfs_core::meta::{self, AddInvitation, Caller, Enrol, MetadataError, PresentedKey, RecordHolder, RecordRootKey};
+use dfs_core::meta::{
+    self, AddInvitation, Caller, Enrol, MetadataError, PresentedKey, RecordHolder, RecordRootKey,
+};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::{WallTime, whole_milliseconds};
 use dfs_core::wire::metadata::{
-    AddMetadataNode, CertificateChain, DescribeNode, InvitationInfo, Invite, Join, JoinRefusal, Joined, KeyHolder,
-    NodeMode, Once, ProbePorts, ProbedPorts, RemoveHost, RemoveMetadataNode, RenewCertificate, RevokeIssuers, Revoked,
-    SetIssuer, SetNodeMode,
+    AddMetadataNode, CertificateChain, DescribeNode, InvitationInfo, Invite, Join, JoinRefusal,
+    Joined, KeyHolder, NodeMode, Once, ProbePorts, ProbedPorts, RemoveHost, RemoveMetadataNode,
+    RenewCertificate, RevokeIssuers, Revoked, SetIssuer, SetNodeMode,
 };
 use dfs_engine::raft::StateView;
 use dfs_transport::authority::Issuer;
@@ -44,7 +47,8 @@ impl NamespaceServer {
 
         // A host may only retire its nodes, so that it cannot undo an operator's decision.
         let is_retirement = matches!(mode, NodeMode::Draining | NodeMode::Removed);
-        let caller = self.caller_for_node(sender, client, NodeName::storage(node), is_retirement).await?;
+        let caller =
+            self.caller_for_node(sender, client, NodeName::storage(node), is_retirement).await?;
         self.record(&caller, request).await
     }
 
@@ -55,10 +59,12 @@ impl NamespaceServer {
         client: &Caller,
     ) -> Result<(), Refusal> {
         let node = request.request.node.node;
-        let was_removed = self.raft.read(move |view| meta::is_revoked(view, &Revoked::Member(node))).await?;
+        let was_removed =
+            self.raft.read(move |view| meta::is_revoked(view, &Revoked::Member(node))).await?;
 
         // A host may not add a node back after its removal.
-        let caller = self.caller_for_node(sender, client, NodeName::metadata(node), !was_removed).await?;
+        let caller =
+            self.caller_for_node(sender, client, NodeName::metadata(node), !was_removed).await?;
         self.add_member(request, &caller).await
     }
 
@@ -68,7 +74,9 @@ impl NamespaceServer {
         sender: Sender,
         client: &Caller,
     ) -> Result<(), Refusal> {
-        let caller = self.caller_for_node(sender, client, NodeName::metadata(request.request.node), true).await?;
+        let caller = self
+            .caller_for_node(sender, client, NodeName::metadata(request.request.node), true)
+            .await?;
         self.remove_member(request, &caller).await
     }
 
@@ -100,7 +108,8 @@ impl NamespaceServer {
 
     /// Returns the issuer that currently signs the cluster's certificates.
     async fn issuer(&self) -> Result<Issuer, Refusal> {
-        Issuer::new(self.raft.read(|view| meta::signing_issuer(view)).await?).map_err(|_| Refusal::Internal)
+        Issuer::new(self.raft.read(|view| meta::signing_issuer(view)).await?)
+            .map_err(|_| Refusal::Internal)
     }
 
     /// Records an invitation, and returns the certificate for its key.
@@ -116,14 +125,28 @@ impl NamespaceServer {
             return Err(Refusal::Malformed);
         }
 
-        let certificate = self.issuer().await?.certify_for(Role::Joiner, &key.id().to_string(), key, now, validity);
+        let certificate = self.issuer().await?.certify_for(
+            Role::Joiner,
+            &key.id().to_string(),
+            key,
+            now,
+            validity,
+        );
         let chain = certificate.map_err(|_| Refusal::Malformed)?;
 
         let invitation = key.id();
         let expires = WallTime(now.0 + whole_milliseconds(validity));
         let by = client.to_string();
-        let info =
-            InvitationInfo { key: invitation, role, uses, used: 0, expires, by, by_key: sender.key, is_revoked: false };
+        let info = InvitationInfo {
+            key: invitation,
+            role,
+            uses,
+            used: 0,
+            expires,
+            by,
+            by_key: sender.key,
+            is_revoked: false,
+        };
         self.record(client, AddInvitation { info, now }).await.map(|_| chain)
     }
 
@@ -140,7 +163,8 @@ impl NamespaceServer {
         let now = self.now();
         let keys = || std::iter::once(&holder).chain(nodes.iter().map(|(_, key)| key));
 
-        // Only a host may send this with the holder's own key instead of an invitation, because a joiner's certificate may be forged.
+        // Only a host may send this with the holder's own key instead of an invitation, because a
+        // joiner's certificate may be forged.
         let is_host = sender.role == Role::Host;
         let uses_own_key = holder.key.id() == sender.key;
         if nodes.len() > JOINED_NODES_MAX || is_host != uses_own_key {
@@ -154,7 +178,9 @@ impl NamespaceServer {
 
         let clock_difference_ms = time.0.abs_diff(now.0);
         if clock_difference_ms > JOIN_CLOCK_DIFFERENCE_MAX_MS {
-            return Err(JoinRefusal::ClockDiffers(Duration::from_millis(clock_difference_ms)).into());
+            return Err(
+                JoinRefusal::ClockDiffers(Duration::from_millis(clock_difference_ms)).into()
+            );
         }
 
         let issuer = self.issuer().await?;
@@ -165,7 +191,9 @@ impl NamespaceServer {
 
         let mut certificates = Vec::new();
         for (holder, key) in holders.into_iter().zip(keys()) {
-            let chain = issuer.certify(holder.role, &holder.name, key.key, now).map_err(|_| Refusal::Internal)?;
+            let chain = issuer
+                .certify(holder.role, &holder.name, key.key, now)
+                .map_err(|_| Refusal::Internal)?;
             certificates.push((holder, chain));
         }
 
@@ -180,7 +208,11 @@ impl NamespaceServer {
     async fn check_sender(&self, sender: Sender) -> Result<(), Refusal> {
         let now = self.now();
         match sender.role {
-            Role::Joiner => self.raft.read(move |view| meta::valid_invitation(view, sender.key, now)).await.map(drop),
+            Role::Joiner => self
+                .raft
+                .read(move |view| meta::valid_invitation(view, sender.key, now))
+                .await
+                .map(drop),
             _ => self.raft.read_index().await,
         }
     }
@@ -200,8 +232,10 @@ impl NamespaceServer {
 
         let peers = self.endpoint.peers();
         let deadline = Instant::now() + PROBE_WITHIN;
-        let targets: Vec<_> =
-            targets.into_iter().map(|(role, address)| Destination { address, role, node: None }).collect();
+        let targets: Vec<_> = targets
+            .into_iter()
+            .map(|(role, address)| Destination { address, role, node: None })
+            .collect();
         let calls: Vec<_> = targets
             .iter()
             .map(|target| peers.call(target, ConnectionClass::Control, &DescribeNode {}, deadline))
@@ -219,41 +253,59 @@ impl NamespaceServer {
     ) -> Result<CertificateChain, Refusal> {
         let RenewCertificate { chain } = request;
         let now = self.now();
-        let certificate =
-            self.endpoint.credentials().verify(&chain, now).filter(|certificate| certificate.key == sender.key);
+        let certificate = self
+            .endpoint
+            .credentials()
+            .verify(&chain, now)
+            .filter(|certificate| certificate.key == sender.key);
         let certificate = certificate.ok_or(Refusal::Malformed)?;
         let key = public_key(&chain[0]).ok_or(Refusal::Malformed)?;
 
         let read_issuer_and_holder = move |view: &StateView| {
-            Ok::<_, MetadataError>((meta::signing_issuer(view)?, meta::renewable_holder(view, sender.key)?))
+            Ok::<_, MetadataError>((
+                meta::signing_issuer(view)?,
+                meta::renewable_holder(view, sender.key)?,
+            ))
         };
 
-        let is_superseded =
-            self.endpoint.validator().check_certificate(&certificate) == Err(CertificateFault::Superseded);
-        let local_result = if is_superseded { self.raft.read_local(read_issuer_and_holder).await.ok() } else { None };
+        let is_superseded = self.endpoint.validator().check_certificate(&certificate)
+            == Err(CertificateFault::Superseded);
+        let local_result = if is_superseded {
+            self.raft.read_local(read_issuer_and_holder).await.ok()
+        } else {
+            None
+        };
         let (issuer, holder) = match local_result {
-            // Renew a metadata node that missed an issuer rotation from the local state, because electing a leader may need its vote. A node that was removed before the rotation cannot exploit this: a state that contains the rotation also contains the removal.
+            // Renew a metadata node that missed an issuer rotation from the local state, because
+            // electing a leader may need its vote. A node that was removed before the rotation
+            // cannot exploit this: a state that contains the rotation also contains the removal.
             Some((issuer, holder)) if holder.role == Role::Metadata => (issuer, holder),
             _ => match self.raft.read(read_issuer_and_holder).await {
-                // The root key signed this certificate directly. Record the new key, and read again.
+                // The root key signed this certificate directly. Record the new key, and read
+                // again.
                 Err(Refusal::Join(JoinRefusal::UnknownKey)) if certificate.issuers.is_empty() => {
                     let PeerIdentity { role, name, .. } = certificate.peer.clone();
                     let holder = KeyHolder { role, name, host: certified_host(&chain[0]) };
-                    // Derive the signing time from the expiry. These certificates have a fixed lifetime, and their expiry is rounded down to a second.
-                    let signed_after =
-                        Some(WallTime((certificate.expires.0 + 1000).saturating_sub(CERTIFICATE_VALIDITY_MS)));
-                    self.record_root_key(self.keys.presented(holder, sender.key, signed_after)).await?;
+                    // Derive the signing time from the expiry. These certificates have a fixed
+                    // lifetime, and their expiry is rounded down to a second.
+                    let signed_after = Some(WallTime(
+                        (certificate.expires.0 + 1000).saturating_sub(CERTIFICATE_VALIDITY_MS),
+                    ));
+                    self.record_root_key(self.keys.presented(holder, sender.key, signed_after))
+                        .await?;
                     self.raft.read(read_issuer_and_holder).await?
                 }
                 result => result?,
             },
         };
 
-        // Use the recorded role and name. A removed metadata node could have forged a certificate with a different name for its key.
+        // Use the recorded role and name. A removed metadata node could have forged a certificate
+        // with a different name for its key.
         let peer = PeerIdentity { role: holder.role, name: holder.name, ..certificate.peer };
         self.revocations.check(&peer, sender.key).await?;
 
-        let chain = Issuer::new(issuer).and_then(|issuer| issuer.certify(peer.role, &peer.name, key, now));
+        let chain =
+            Issuer::new(issuer).and_then(|issuer| issuer.certify(peer.role, &peer.name, key, now));
         chain.map_err(|_| Refusal::Internal)
     }
 
@@ -261,35 +313,57 @@ impl NamespaceServer {
     async fn record_root_key(&self, presented: PresentedKey) -> Result<(), Refusal> {
         let key = presented.key;
         if !self.raft.state().level.has(Behaviour::KeyAdmission) {
-            return self.record(&Caller::Cluster, RecordHolder { key, holder: presented.holder }).await;
+            return self
+                .record(&Caller::Cluster, RecordHolder { key, holder: presented.holder })
+                .await;
         }
 
         if self.raft.write(RecordRootKey { presented }).await? {
             return Ok(());
         }
 
-        let is_revoked = self.raft.read_local(move |view| meta::is_revoked(view, &Revoked::Key(key))).await?;
+        let is_revoked =
+            self.raft.read_local(move |view| meta::is_revoked(view, &Revoked::Key(key))).await?;
         Err(if is_revoked { Refusal::Revoked } else { Refusal::KeyNotAdmitted { key } })
     }
 
-    pub(super) async fn revoke_issuers(&self, request: RevokeIssuers, client: &Caller) -> Result<Vec<KeyId>, Refusal> {
-        // After a recovery, refuse until the storage nodes have returned their revocation lists. Verifying those lists needs the earlier issuers.
+    pub(super) async fn revoke_issuers(
+        &self,
+        request: RevokeIssuers,
+        client: &Caller,
+    ) -> Result<Vec<KeyId>, Refusal> {
+        // After a recovery, refuse until the storage nodes have returned their revocation lists.
+        // Verifying those lists needs the earlier issuers.
         self.raft.read(|view| meta::check_lists_returned(view, None)).await?;
         self.record(client, request).await
     }
 
     /// Installs a new issuer, after checking that it belongs to this cluster.
-    pub(super) async fn set_issuer(&self, request: Once<SetIssuer>, client: &Caller) -> Result<(), Refusal> {
+    pub(super) async fn set_issuer(
+        &self,
+        request: Once<SetIssuer>,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
         let key = request.request.id;
         let now = self.now();
 
-        // Sign and verify a trial certificate first, because metadata nodes will renew their own certificates with this issuer.
+        // Sign and verify a trial certificate first, because metadata nodes will renew their own
+        // certificates with this issuer.
         let trial = Issuer::new(request.request.clone()).and_then(|issuer| {
-            issuer.certify(Role::Metadata, "1", OwnKey::generate(self.endpoint.world()).public(), now)
+            issuer.certify(
+                Role::Metadata,
+                "1",
+                OwnKey::generate(self.endpoint.world()).public(),
+                now,
+            )
         });
         let trial = trial.ok().and_then(|chain| self.endpoint.credentials().verify(&chain, now));
 
-        let history = self.raft.look_up(|view| meta::cluster(view)).await?.map(|(cluster, _)| cluster.history);
+        let history = self
+            .raft
+            .look_up(|view| meta::cluster(view))
+            .await?
+            .map(|(cluster, _)| cluster.history);
         if trial.is_none_or(|trial| trial.issuers != [key] || trial.history != history) {
             return Err(JoinRefusal::ForeignIssuer.into());
         }
@@ -316,7 +390,8 @@ impl NamespaceServer {
         });
         let nodes = nodes.await?;
 
-        let mut members = self.raft.state().members.into_iter().map(|member| NodeName::metadata(member.node));
+        let mut members =
+            self.raft.state().members.into_iter().map(|member| NodeName::metadata(member.node));
         if let Some(member) = members.find(|member| nodes.contains(member)) {
             return Err(JoinRefusal::HostHasNode(member).into());
         }

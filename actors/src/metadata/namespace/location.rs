@@ -10,7 +10,11 @@ use std::collections::BTreeSet;
 
 impl NamespaceServer {
     /// Returns the locations of a blob's chunks, with read tokens for `client`.
-    pub(super) async fn locate(&self, request: LocateGroups, client: &Caller) -> Result<GroupPage, Refusal> {
+    pub(super) async fn locate(
+        &self,
+        request: LocateGroups,
+        client: &Caller,
+    ) -> Result<GroupPage, Refusal> {
         let groups = self.look_up(client, move |access| access.locate(&request)).await?;
         self.with_tokens(groups, client)
     }
@@ -19,20 +23,36 @@ impl NamespaceServer {
     pub(super) async fn open(
         &self,
         client: &Caller,
-        find: impl Fn(&Access<'_>) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> + Send + 'static,
+        find: impl Fn(&Access<'_>) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError>
+        + Send
+        + 'static,
     ) -> Result<OpenedEntry, Refusal> {
-        let (FoundEntry { entry, rights, is_sealed, is_read_only }, groups) = self.look_up(client, find).await?;
-        Ok(OpenedEntry { entry, rights, is_sealed, is_read_only, locations: self.with_tokens(groups, client)? })
+        let (FoundEntry { entry, rights, is_sealed, is_read_only }, groups) =
+            self.look_up(client, find).await?;
+        Ok(OpenedEntry {
+            entry,
+            rights,
+            is_sealed,
+            is_read_only,
+            locations: self.with_tokens(groups, client)?,
+        })
     }
 
     /// Builds a page from `groups`, adding each holder's address and a read token for `client`.
-    pub(super) fn with_tokens(&self, groups: Vec<GroupLocations>, client: &Caller) -> Result<GroupPage, Refusal> {
+    pub(super) fn with_tokens(
+        &self,
+        groups: Vec<GroupLocations>,
+        client: &Caller,
+    ) -> Result<GroupPage, Refusal> {
         // All groups of a page belong to the same blob.
-        let Some(blob) = groups.first().map(|group| group.blob) else { return Ok(GroupPage::default()) };
+        let Some(blob) = groups.first().map(|group| group.blob) else {
+            return Ok(GroupPage::default());
+        };
 
         let holders: BTreeSet<NodeId> =
             groups.iter().flat_map(GroupLocations::all_holders).map(|holder| holder.node).collect();
-        let (addresses, tokens) = TokenIssuer::new(&self.raft)?.readable(blob, holders, client.name());
+        let (addresses, tokens) =
+            TokenIssuer::new(&self.raft)?.readable(blob, holders, client.name());
         Ok(GroupPage { groups, addresses, tokens })
     }
 }

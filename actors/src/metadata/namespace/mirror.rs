@@ -6,7 +6,9 @@ use dfs_core::limit::{LISTED_MIRRORS_MAX, MIRROR_SILENCE_MS};
 use dfs_core::meta::{self, Caller};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::ClusterTime;
-use dfs_core::wire::metadata::{MirrorActivity, MirrorStatus, ReportMirror, RunnerClaim, ShowMirror};
+use dfs_core::wire::metadata::{
+    MirrorActivity, MirrorStatus, ReportMirror, RunnerClaim, ShowMirror,
+};
 use dfs_transport::lock::Mutex;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -24,12 +26,16 @@ pub struct MirrorReports(Arc<Mutex<BTreeMap<InodeId, (Instant, MirrorActivity)>>
 impl MirrorReports {
     /// Adds the runner's activity and the current time to `status`.
     ///
-    /// The time in `status` may be old, because the state machine's clock only advances with log entries.
+    /// The time in `status` may be old, because the state machine's clock only advances with log
+    /// entries.
     fn add_to(&self, status: MirrorStatus, now: ClusterTime) -> MirrorStatus {
         let mut reports = self.0.lock();
         reports.retain(|_, (received_at, _)| received_at.elapsed() < SILENCE);
 
-        let activity = status.target().and(reports.get(&status.place.root)).map(|(_, activity)| activity.clone());
+        let activity = status
+            .target()
+            .and(reports.get(&status.place.root))
+            .map(|(_, activity)| activity.clone());
         MirrorStatus { activity, now: now.max(status.now), ..status }
     }
 
@@ -44,22 +50,33 @@ impl MirrorReports {
 
         match claim {
             RunnerClaim::IfFree | RunnerClaim::Release if !is_free => {}
-            RunnerClaim::IfFree | RunnerClaim::TakeOver => drop(reports.insert(root, (Instant::now(), activity))),
+            RunnerClaim::IfFree | RunnerClaim::TakeOver => {
+                drop(reports.insert(root, (Instant::now(), activity)))
+            }
             RunnerClaim::Release => drop(reports.remove(&root)),
         }
     }
 }
 
 impl NamespaceServer {
-    pub(super) async fn show_mirror(&self, request: ShowMirror, client: &Caller) -> Result<MirrorStatus, Refusal> {
+    pub(super) async fn show_mirror(
+        &self,
+        request: ShowMirror,
+        client: &Caller,
+    ) -> Result<MirrorStatus, Refusal> {
         let status = self.read(client, move |access| access.show_mirror(&request)).await?;
         Ok(self.mirrors.add_to(status, self.raft.cluster_time()))
     }
 
-    pub(super) async fn report_mirror(&self, report: ReportMirror, client: &Caller) -> Result<MirrorStatus, Refusal> {
+    pub(super) async fn report_mirror(
+        &self,
+        report: ReportMirror,
+        client: &Caller,
+    ) -> Result<MirrorStatus, Refusal> {
         let root = report.root;
         let claim = report.claim;
-        let status = self.read(client, move |access| access.accept_mirror_report(root, claim)).await?;
+        let status =
+            self.read(client, move |access| access.accept_mirror_report(root, claim)).await?;
 
         self.mirrors.record(report);
         Ok(self.mirrors.add_to(status, self.raft.cluster_time()))
@@ -68,8 +85,10 @@ impl NamespaceServer {
     /// Returns the mirrors for the cluster summary, faulty ones first.
     pub(super) async fn worst_mirrors(&self) -> Result<Vec<MirrorStatus>, Refusal> {
         let mirrors = self.raft.read_local(|view| meta::all_mirrors(view)).await?;
-        let mut mirrors: Vec<_> =
-            mirrors.into_iter().map(|status| self.mirrors.add_to(status, self.raft.cluster_time())).collect();
+        let mut mirrors: Vec<_> = mirrors
+            .into_iter()
+            .map(|status| self.mirrors.add_to(status, self.raft.cluster_time()))
+            .collect();
 
         mirrors.sort_by_key(|status| Reverse((status.fault(), status.target().is_some())));
         mirrors.truncate(LISTED_MIRRORS_MAX);

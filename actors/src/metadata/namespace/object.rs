@@ -19,7 +19,11 @@ impl NamespaceServer {
         self.raft.write_for(client, request).await
     }
 
-    pub(super) async fn open_object(&self, request: OpenObject, client: &Caller) -> Result<OpenedObject, Refusal> {
+    pub(super) async fn open_object(
+        &self,
+        request: OpenObject,
+        client: &Caller,
+    ) -> Result<OpenedObject, Refusal> {
         // `look_up` is cheaper than `read`, but only suits queries of a few records.
         let (object, groups) = match request.parts.limit {
             0 | 1 => self.look_up(client, move |access| access.open_object(&request)).await?,

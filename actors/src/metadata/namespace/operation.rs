@@ -7,12 +7,17 @@ use dfs_core::meta::{self, Caller, DiscardChunks, RecordRequest};
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::ChunkExplanation;
 use dfs_core::wire::metadata::{
-    AddMetadataNode, Decision, DiscardUnknown, ExplainChunks, ExplainedChunks, Once, RemoveMetadataNode, RequestKey,
+    AddMetadataNode, Decision, DiscardUnknown, ExplainChunks, ExplainedChunks, Once,
+    RemoveMetadataNode, RequestKey,
 };
 use tokio::time::Instant;
 
 impl NamespaceServer {
-    pub(super) async fn add_member(&self, request: Once<AddMetadataNode>, client: &Caller) -> Result<(), Refusal> {
+    pub(super) async fn add_member(
+        &self,
+        request: Once<AddMetadataNode>,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
         let node = request.request.node;
         let decision = Decision::MetadataNodeAdded { by: client.to_string(), member: node };
 
@@ -52,7 +57,11 @@ impl NamespaceServer {
     }
 
     /// Lets storage nodes delete the chunks that the metadata lost track of in a recovery.
-    pub(super) async fn discard_unknown(&self, request: DiscardUnknown, client: &Caller) -> Result<(), Refusal> {
+    pub(super) async fn discard_unknown(
+        &self,
+        request: DiscardUnknown,
+        client: &Caller,
+    ) -> Result<(), Refusal> {
         // Each log entry handles one batch. Repeat until no work is left.
         while self.raft.write_for(client, DiscardChunks { history: request.history }).await? {}
         self.record_event(Decision::UnknownChunksDiscarded { by: client.to_string() }).await
@@ -66,7 +75,8 @@ impl NamespaceServer {
         deadline: Instant,
     ) -> Result<ExplainedChunks, Refusal> {
         let (groups, next) = self.raft.read(move |view| meta::chunk_facts(view, &request)).await?;
-        let worst = self.repair.slot.ask(|port| RepairMessage::Explain(groups, port), deadline).await?;
+        let worst =
+            self.repair.slot.ask(|port| RepairMessage::Explain(groups, port), deadline).await?;
 
         // Use only wait reasons that the client's format level can decode.
         let worst = worst.map(|explanation| ChunkExplanation {

@@ -18,8 +18,8 @@ use dfs_core::settings::ClusterSettings;
 use dfs_core::time::{ClusterTime, whole_milliseconds};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::metadata::{
-    ClusterSummary, CountCopies, CountedCopies, DegradedFiles, Health, ListNodes, MetadataNodeInfo, NodeHealthHistory,
-    NodeHistory, NodeMode, NodePage, StorageNodeInfo, UnhealthyNode,
+    ClusterSummary, CountCopies, CountedCopies, DegradedFiles, Health, ListNodes, MetadataNodeInfo,
+    NodeHealthHistory, NodeHistory, NodeMode, NodePage, StorageNodeInfo, UnhealthyNode,
 };
 use dfs_engine::raft::StateView;
 use std::collections::BTreeSet;
@@ -44,7 +44,11 @@ impl NamespaceServer {
                 votes: progress.is_none_or(|progress| progress.votes),
                 differs: differing_members.contains(&address.node),
                 fault: progress.and_then(|progress| progress.fault),
-                host: described.0.get(&NodeName::metadata(address.node)).map(|node| node.host.clone()).into(),
+                host: described
+                    .0
+                    .get(&NodeName::metadata(address.node))
+                    .map(|node| node.host.clone())
+                    .into(),
             }
         };
 
@@ -87,17 +91,26 @@ impl NamespaceServer {
     }
 
     /// Returns a page of storage nodes. The first page also lists metadata nodes and gateways.
-    pub(super) async fn nodes(&self, request: ListNodes, deadline: Instant) -> Result<NodePage, Refusal> {
+    pub(super) async fn nodes(
+        &self,
+        request: ListNodes,
+        deadline: Instant,
+    ) -> Result<NodePage, Refusal> {
         let after = request.after;
         self.raft.read_index().await?;
 
         let nodes = self.raft.storage_nodes();
-        let records: Vec<_> =
-            nodes.iter().filter(|record| Some(record.node) > after).take(NODES_PAGE_MAX).cloned().collect();
+        let records: Vec<_> = nodes
+            .iter()
+            .filter(|record| Some(record.node) > after)
+            .take(NODES_PAGE_MAX)
+            .cloned()
+            .collect();
         let more = records.len() == NODES_PAGE_MAX;
 
         let described = nodes.described();
-        let storage = self.storage_nodes(&records, &self.node_status(&records, deadline).await?, described);
+        let storage =
+            self.storage_nodes(&records, &self.node_status(&records, deadline).await?, described);
         let (metadata, gateways) = match after {
             None => (self.metadata_nodes(described), self.gateways(described).await?.into()),
             Some(_) => Default::default(),
@@ -122,7 +135,8 @@ impl NamespaceServer {
             return Err(Refusal::Unavailable);
         }
 
-        let live_nodes = nodes.iter().zip(status).filter(|(_, status)| status.health == Health::Alive);
+        let live_nodes =
+            nodes.iter().zip(status).filter(|(_, status)| status.health == Health::Alive);
         let registry = self.raft.storage_nodes();
         let time = self.raft.cluster_time();
         let live_nodes = live_nodes
@@ -130,17 +144,27 @@ impl NamespaceServer {
             .collect();
 
         let caller = client.clone();
-        self.raft.read_local(move |view| Access::of(view, &caller)?.count_copies(request, &live_nodes)).await
+        self.raft
+            .read_local(move |view| Access::of(view, &caller)?.count_copies(request, &live_nodes))
+            .await
     }
 
     /// Returns the files that lack the most replicas.
-    pub(super) async fn degraded_files(&self, client: &Caller, deadline: Instant) -> Result<DegradedFiles, Refusal> {
+    pub(super) async fn degraded_files(
+        &self,
+        client: &Caller,
+        deadline: Instant,
+    ) -> Result<DegradedFiles, Refusal> {
         let blobs = self.repair.slot.ask(RepairMessage::Degraded, deadline).await?;
         self.read(client, move |access| access.degraded_files(&blobs)).await
     }
 
     /// Returns a storage node's recent health changes.
-    pub(super) async fn history(&self, request: NodeHistory, deadline: Instant) -> Result<NodeHealthHistory, Refusal> {
+    pub(super) async fn history(
+        &self,
+        request: NodeHistory,
+        deadline: Instant,
+    ) -> Result<NodeHealthHistory, Refusal> {
         self.raft.read_index().await?;
         let status = self.watcher.status(vec![request.node], deadline).await?;
         let changes = status.into_iter().next().map(|status| status.history).unwrap_or_default();
@@ -148,7 +172,8 @@ impl NamespaceServer {
     }
 
     pub(super) async fn settings(&self) -> Result<ClusterSettings, Refusal> {
-        let (_, settings) = self.raft.look_up(|view| meta::cluster(view)).await?.ok_or(Refusal::Unavailable)?;
+        let (_, settings) =
+            self.raft.look_up(|view| meta::cluster(view)).await?.ok_or(Refusal::Unavailable)?;
         Ok(settings)
     }
 
@@ -158,7 +183,11 @@ impl NamespaceServer {
     /// Returns a refusal if this node is not the leader, or cannot confirm that it still leads.
     pub async fn overview(&self, deadline: Instant) -> Result<ClusterSummary, Refusal> {
         let read = |view: &StateView| {
-            Ok::<_, StateError>((meta::cluster(view)?, meta::counters(view)?, meta::format_level(view)?))
+            Ok::<_, StateError>((
+                meta::cluster(view)?,
+                meta::counters(view)?,
+                meta::format_level(view)?,
+            ))
         };
         let (cluster, totals, level) = self.raft.read(read).await?;
         let (cluster, settings) = cluster.ok_or(Refusal::Unavailable)?;
@@ -167,8 +196,11 @@ impl NamespaceServer {
 
         // Collect the state of all nodes.
         let now = self.raft.cluster_time();
-        let excused_members =
-            self.raft.read_local(move |view| meta::excused_members(view, Role::Metadata, now)).await?.into();
+        let excused_members = self
+            .raft
+            .read_local(move |view| meta::excused_members(view, Role::Metadata, now))
+            .await?
+            .into();
         let registry = self.raft.storage_nodes();
         let described = registry.described();
         let metadata = self.metadata_nodes(described);
@@ -177,8 +209,10 @@ impl NamespaceServer {
         let storage = self.node_status(&records, deadline).await?;
 
         // Find the problems that affect whole hosts.
-        let awaited_nodes =
-            records.iter().zip(&storage).filter_map(|(record, status)| Some((record.node, status.awaited_for?)));
+        let awaited_nodes = records
+            .iter()
+            .zip(&storage)
+            .filter_map(|(record, status)| Some((record.node, status.awaited_for?)));
         let observed_hosts = ObservedHosts {
             metadata: &metadata,
             storage: &self.storage_nodes(&records, &storage, described),
@@ -187,27 +221,45 @@ impl NamespaceServer {
             responding: &self.responding_hosts(),
             awaited: &awaited_nodes.collect(),
         };
-        // Skip host problems while the metadata is outdated. The leader then refuses all storage nodes, so they only appear dead.
-        let host_problems =
-            if totals.history.outdated_by.is_none() { observed_hosts.problems() } else { HostProblems::default() };
+        // Skip host problems while the metadata is outdated. The leader then refuses all storage
+        // nodes, so they only appear dead.
+        let host_problems = if totals.history.outdated_by.is_none() {
+            observed_hosts.problems()
+        } else {
+            HostProblems::default()
+        };
         let troubled = unhealthy_nodes(&records, &storage, &host_problems.explained, now);
 
-        let count_with_health = |health| count(storage.iter().filter(|node| node.health == health).count());
-        let live_loads = || storage.iter().filter(|node| node.health == Health::Alive).filter_map(|node| node.load);
+        let count_with_health =
+            |health| count(storage.iter().filter(|node| node.health == health).count());
+        let live_loads = || {
+            storage.iter().filter(|node| node.health == Health::Alive).filter_map(|node| node.load)
+        };
         let backup_ages = || live_loads().filter_map(|load| load.backup_age_ms);
-        let domains: Vec<Domains> = self.raft.storage_nodes().staying().map(|(_, domains)| domains).collect();
+        let domains: Vec<Domains> =
+            self.raft.storage_nodes().staying().map(|(_, domains)| domains).collect();
 
         // Add the problems of repair, of the cluster as a whole, and of mirrors.
         let registry = self.raft.storage_nodes();
-        let hosts = records.iter().map(|record| (record.node, registry.domains(record.node), record.mode.stays()));
-        let RepairStatus { summary: repair, spread, coding_problems } =
-            self.repair.summary(HostLayout::new(hosts, settings.write_domains_max), deadline).await?;
+        let hosts = records
+            .iter()
+            .map(|record| (record.node, registry.domains(record.node), record.mode.stays()));
+        let RepairStatus { summary: repair, spread, coding_problems } = self
+            .repair
+            .summary(HostLayout::new(hosts, settings.write_domains_max), deadline)
+            .await?;
         let nodes = ClusterNodes { metadata: &metadata, registered: &records, status: &storage };
-        let mut problems =
-            [host_problems.problems, self.problems(nodes, spread, deadline).await?, coding_problems].concat();
+        let mut problems = [
+            host_problems.problems,
+            self.problems(nodes, spread, deadline).await?,
+            coding_problems,
+        ]
+        .concat();
         let mirrors = self.worst_mirrors().await?;
         problems.extend(
-            mirrors.iter().filter_map(|mirror| Some(Problem::MirrorFaulty(mirror.place.root, mirror.fault()?))),
+            mirrors.iter().filter_map(|mirror| {
+                Some(Problem::MirrorFaulty(mirror.place.root, mirror.fault()?))
+            }),
         );
 
         let ClusterSpace { capacity_bytes, available_bytes, usable } =
@@ -225,13 +277,17 @@ impl NamespaceServer {
             term: leadership.term,
             applied: leadership.applied,
             cluster_time: self.raft.cluster_time(),
-            backups: count(backup_ages().filter(|age_ms| health::is_backup_recent(*age_ms, &settings)).count()),
+            backups: count(
+                backup_ages().filter(|age_ms| health::is_backup_recent(*age_ms, &settings)).count(),
+            ),
             backup_age_ms: backup_ages().min(),
             metadata_nodes: count(metadata.len()),
             metadata_responding: count(metadata.iter().filter(|node| node.replicates()).count()),
             metadata_troubled: metadata
                 .iter()
-                .filter(|node| !node.responds() || !node.votes || node.differs || node.fault.is_some())
+                .filter(|node| {
+                    !node.responds() || !node.votes || node.differs || node.fault.is_some()
+                })
                 .cloned()
                 .collect(),
             restorable_bytes: totals.removed_bytes,
@@ -264,16 +320,24 @@ impl NamespaceServer {
             gateways: gateways.into(),
             excused_members,
             mirrors: mirrors.into(),
-            coding: (settings.is_coding() || totals.coding.has_parity()).then_some(*totals.coding).into(),
+            coding: (settings.is_coding() || totals.coding.has_parity())
+                .then_some(*totals.coding)
+                .into(),
         };
 
         let mut summary = summary.diagnosed();
 
         // Add the disk of each storage node that the summary mentions.
+        let mentioned_nodes = summary
+            .problems
+            .iter()
+            .flat_map(Problem::storage_nodes)
+            .chain(&summary.usable.limited_by)
+            .copied();
         let mentioned_nodes =
-            summary.problems.iter().flat_map(Problem::storage_nodes).chain(&summary.usable.limited_by).copied();
-        let mentioned_nodes = mentioned_nodes.chain(summary.storage_troubled.iter().map(|node| node.address.node));
-        summary.disks.0 = mentioned_nodes.filter_map(|node| Some((node, described.disk(node)?))).collect();
+            mentioned_nodes.chain(summary.storage_troubled.iter().map(|node| node.address.node));
+        summary.disks.0 =
+            mentioned_nodes.filter_map(|node| Some((node, described.disk(node)?))).collect();
         Ok(summary)
     }
 }
@@ -316,7 +380,8 @@ pub(super) fn space<'n>(
 
 /// Returns the storage nodes that are silent, slow, unreachable, inactive or refusing chunks.
 ///
-/// Dead nodes come first. Nodes in `explained` come last, because a host problem already accounts for them.
+/// Dead nodes come first. Nodes in `explained` come last, because a host problem already accounts
+/// for them.
 fn unhealthy_nodes(
     nodes: &[NodeRecord],
     status: &[NodeStatus],
@@ -341,7 +406,8 @@ fn unhealthy_nodes(
             && !node.slow
             && node.unreachable.is_none()
     };
-    let mut unhealthy: Vec<_> = nodes.iter().zip(status).map(describe).filter(|node| !is_healthy(node)).collect();
+    let mut unhealthy: Vec<_> =
+        nodes.iter().zip(status).map(describe).filter(|node| !is_healthy(node)).collect();
 
     let rank = |node: &UnhealthyNode| match node.health {
         Health::Dead => 0,

@@ -45,7 +45,11 @@ pub(super) struct ClusterNodes<'n> {
 impl<'n> ClusterNodes<'n> {
     /// Returns the live storage nodes, each with its last reported load.
     fn alive(self) -> impl Iterator<Item = (&'n NodeRecord, StorageLoad)> {
-        let alive = self.registered.iter().zip(self.status).filter(|(_, status)| status.health == Health::Alive);
+        let alive = self
+            .registered
+            .iter()
+            .zip(self.status)
+            .filter(|(_, status)| status.health == Health::Alive);
         alive.filter_map(|(record, status)| Some((record, status.load?)))
     }
 }
@@ -59,7 +63,11 @@ impl NamespaceServer {
         deadline: Instant,
     ) -> Result<Vec<Problem>, Refusal> {
         let read = |view: &StateView| {
-            Ok::<_, StateError>((meta::cluster(view)?, meta::counters(view)?, meta::format_level(view)?))
+            Ok::<_, StateError>((
+                meta::cluster(view)?,
+                meta::counters(view)?,
+                meta::format_level(view)?,
+            ))
         };
         let (cluster, totals, level) = self.raft.read_local(read).await?;
         let (cluster, settings) = cluster.ok_or(Refusal::Unavailable)?;
@@ -67,7 +75,9 @@ impl NamespaceServer {
 
         // Storage nodes that know a newer metadata history refuse this leader.
         let newer_nodes = self.endpoint.newer_storage_nodes();
-        let refusing_nodes = nodes.registered.iter().filter(|record| newer_nodes.contains(&record.node)).count() as u64;
+        let refusing_nodes =
+            nodes.registered.iter().filter(|record| newer_nodes.contains(&record.node)).count()
+                as u64;
 
         let newest_level = self.endpoint.build().levels.newest;
         let late_schedules = self.raft.read_local(|view| meta::late_schedules(view)).await?;
@@ -79,7 +89,8 @@ impl NamespaceServer {
             self.upload_refusal(quorum, deadline).await?.map(Problem::UploadsRefused),
             (spread.confined > 0).then_some(Problem::ChunksOnOneHost(spread.confined)),
             (spread.confined == 0 && !spread.is_checked).then_some(Problem::CopiesUnchecked),
-            (spread.has_single_copies || settings.replication == 1).then_some(Problem::SingleCopies),
+            (spread.has_single_copies || settings.replication == 1)
+                .then_some(Problem::SingleCopies),
             (level < newest_level).then_some(Problem::UpgradeNotFinalized(newest_level)),
         ];
         let mut problems: Vec<Problem> = checks.into_iter().flatten().collect();
@@ -93,7 +104,11 @@ impl NamespaceServer {
     }
 
     /// Returns why an upload that needs `quorum` would be refused now, if it would be.
-    async fn upload_refusal(&self, quorum: WriteQuorum, deadline: Instant) -> Result<Option<Refusal>, Refusal> {
+    async fn upload_refusal(
+        &self,
+        quorum: WriteQuorum,
+        deadline: Instant,
+    ) -> Result<Option<Refusal>, Refusal> {
         if !self.raft.has_space() {
             return Ok(Some(Refusal::MetadataFull));
         }
@@ -103,15 +118,21 @@ impl NamespaceServer {
             return Ok(Some(Refusal::QuotaExceeded(Box::new(excess))));
         }
 
-        let candidates = self.watcher.candidates(self.raft.storage_nodes().staying().collect(), deadline).await?;
+        let candidates = self
+            .watcher
+            .candidates(self.raft.storage_nodes().staying().collect(), deadline)
+            .await?;
         let Err(refusal) = placement::check(&candidates, quorum) else { return Ok(None) };
         Ok(Some(self.explain_shortage(refusal, quorum, deadline).await))
     }
 
     /// Returns the problems of Raft members and of the storage nodes' disks.
     fn node_problems(&self, nodes: ClusterNodes<'_>) -> Vec<Problem> {
-        let hosts: Vec<_> =
-            nodes.registered.iter().map(|node| (node.address.ip(), node.location.host.as_str())).collect();
+        let hosts: Vec<_> = nodes
+            .registered
+            .iter()
+            .map(|node| (node.address.ip(), node.location.host.as_str()))
+            .collect();
         let full = self.raft.full_members();
         let applied = self.raft.state().applied;
         let mut problems = health::member_problems(nodes.metadata, &full, applied, &hosts);
@@ -124,18 +145,27 @@ impl NamespaceServer {
     }
 
     /// Returns the problems with issuers, keys and certificates.
-    async fn key_problems(&self, nodes: ClusterNodes<'_>, is_recovered: bool) -> Result<Vec<Problem>, Refusal> {
+    async fn key_problems(
+        &self,
+        nodes: ClusterNodes<'_>,
+        is_recovered: bool,
+    ) -> Result<Vec<Problem>, Refusal> {
         let (issuers, can_sign) = self
             .raft
-            .read_local(|view| meta::issuers(view).map(|issuers| (issuers, meta::signing_issuer(view).is_ok())))
+            .read_local(|view| {
+                meta::issuers(view).map(|issuers| (issuers, meta::signing_issuer(view).is_ok()))
+            })
             .await?;
         let hosts = self.raft.storage_nodes().staying_hosts();
-        let mut problems = health::joining_problems(&issuers, can_sign, nodes.metadata.len() as u64, hosts as u64);
+        let mut problems =
+            health::joining_problems(&issuers, can_sign, nodes.metadata.len() as u64, hosts as u64);
 
         // A recovery from a backup can lose keys and secrets.
         if is_recovered {
-            let hostless_nodes =
-                self.raft.read_local(|view| meta::nodes_without_host(view, view.storage_nodes())).await?;
+            let hostless_nodes = self
+                .raft
+                .read_local(|view| meta::nodes_without_host(view, view.storage_nodes()))
+                .await?;
             if !hostless_nodes.is_empty() {
                 problems.push(Problem::KeysUnknown(hostless_nodes));
             }
@@ -150,13 +180,19 @@ impl NamespaceServer {
 
         // Look for certificates that expire soon.
         let leader = nodes.metadata.iter().filter(|member| member.leads);
-        let own_expiry =
-            leader.map(|member| (NodeName::metadata(member.address.node), self.endpoint.certificate_expires()));
-        let storage_expiries =
-            nodes.alive().filter_map(|(node, load)| Some((NodeName::storage(node.node), load.certificate_expires?)));
+        let own_expiry = leader.map(|member| {
+            (NodeName::metadata(member.address.node), self.endpoint.certificate_expires())
+        });
+        let storage_expiries = nodes.alive().filter_map(|(node, load)| {
+            Some((NodeName::storage(node.node), load.certificate_expires?))
+        });
         let authority_expiry = self.endpoint.authority_expires();
         let now = self.endpoint.world().wall_clock.now();
-        problems.extend(health::certificate_problems(authority_expiry, own_expiry.chain(storage_expiries), now));
+        problems.extend(health::certificate_problems(
+            authority_expiry,
+            own_expiry.chain(storage_expiries),
+            now,
+        ));
 
         Ok(problems)
     }
@@ -177,7 +213,10 @@ impl NamespaceServer {
             full_count += u64::from(quota.is_nearly_full());
             if quota.is_wasteful() {
                 wasteful_count += 1;
-                if most_wasteful.as_ref().is_none_or(|worst| *quota.unused_bytes > *worst.unused_bytes) {
+                if most_wasteful
+                    .as_ref()
+                    .is_none_or(|worst| *quota.unused_bytes > *worst.unused_bytes)
+                {
                     most_wasteful = Some(quota);
                 }
             }
@@ -190,11 +229,16 @@ impl NamespaceServer {
         }
         if let Some(quota) = most_wasteful {
             let read = self.raft.read_local(move |view| meta::wasteful_files(view, &quota));
-            let files = timeout(QUOTA_COUNT_WITHIN, read).await.ok().and_then(Result::ok).unwrap_or_default();
+            let files = timeout(QUOTA_COUNT_WITHIN, read)
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .unwrap_or_default();
             problems.push(Problem::WastefulFiles(wasteful_count, files));
         }
 
-        *self.full_quotas.0.lock() = Some(QuotaScan { finished_at: Instant::now(), problems: problems.clone() });
+        *self.full_quotas.0.lock() =
+            Some(QuotaScan { finished_at: Instant::now(), problems: problems.clone() });
         problems
     }
 }

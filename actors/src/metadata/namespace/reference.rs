@@ -3,18 +3,26 @@
 use super::NamespaceServer;
 use dfs_core::meta::{AbandonReference, Caller, NodeRecord};
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{GiveUp, GroupPage, Health, LocateOpenBlob, NodeMode, Once, ReferenceFate};
+use dfs_core::wire::metadata::{
+    GiveUp, GroupPage, Health, LocateOpenBlob, NodeMode, Once, ReferenceFate,
+};
 use tokio::time::Instant;
 
 impl NamespaceServer {
-    pub(super) async fn locate_open(&self, request: LocateOpenBlob, client: &Caller) -> Result<GroupPage, Refusal> {
+    pub(super) async fn locate_open(
+        &self,
+        request: LocateOpenBlob,
+        client: &Caller,
+    ) -> Result<GroupPage, Refusal> {
         let groups = self.read(client, move |access| access.locate_open_blob(&request)).await?;
         self.with_tokens(groups, client)
     }
 
     /// Abandons a reference to lost data.
     ///
-    /// The command lists the nodes whose replicas may still be readable: every node that is in maintenance or not known to be dead. This includes nodes that have not yet reported to a new leader.
+    /// The command lists the nodes whose replicas may still be readable: every node that is in
+    /// maintenance or not known to be dead. This includes nodes that have not yet reported to a new
+    /// leader.
     pub(super) async fn give_up(
         &self,
         once: Once<GiveUp>,
@@ -26,12 +34,17 @@ impl NamespaceServer {
         let status = self.node_status(&nodes, deadline).await?;
 
         let time = self.raft.cluster_time();
-        let is_in_maintenance = |node: &NodeRecord| matches!(node.mode.at(time), NodeMode::Maintenance { .. });
-        let present_nodes =
-            nodes.iter().zip(status).filter(|(node, status)| status.health != Health::Dead || is_in_maintenance(node));
+        let is_in_maintenance =
+            |node: &NodeRecord| matches!(node.mode.at(time), NodeMode::Maintenance { .. });
+        let present_nodes = nodes
+            .iter()
+            .zip(status)
+            .filter(|(node, status)| status.health != Health::Dead || is_in_maintenance(node));
 
-        let command =
-            AbandonReference { request: once.request, present: present_nodes.map(|(node, _)| node.node).collect() };
+        let command = AbandonReference {
+            request: once.request,
+            present: present_nodes.map(|(node, _)| node.node).collect(),
+        };
         Ok(self.record(client, once.key.of(command)).await?.fate)
     }
 }

@@ -20,10 +20,15 @@ impl NamespaceServer {
 
     /// Revokes a metadata node's id, and removes the node from the Raft cluster.
     ///
-    /// The revocation comes first, so that a crash between the two steps cannot leave a removed node with its rights. It has no effect while the node is still a member.
+    /// The revocation comes first, so that a crash between the two steps cannot leave a removed
+    /// node with its rights. It has no effect while the node is still a member.
     pub(super) async fn revoke_and_remove(&self, node: NodeId) -> Result<(), Refusal> {
-        let revoke =
-            async { self.raft.write(RecordRevocations { entries: vec![Revoked::Member(node)] }).await.map(drop) };
+        let revoke = async {
+            self.raft
+                .write(RecordRevocations { entries: vec![Revoked::Member(node)] })
+                .await
+                .map(drop)
+        };
         self.raft.remove_member(node, revoke).await
     }
 }

@@ -6,7 +6,8 @@ use dfs_core::format::FormatLevel;
 use dfs_core::id::{BlobId, BlobNumber};
 use dfs_core::limit::SMALL_FILE_MS;
 use dfs_core::meta::{
-    self, Access, Caller, CheckedCommit, MetadataError, ReserveIds, ReservedIds, SmallBlob, StateReader,
+    self, Access, Caller, CheckedCommit, MetadataError, ReserveIds, ReservedIds, SmallBlob,
+    StateReader,
 };
 use dfs_core::prepared::PreparedBlobs;
 use dfs_core::refusal::Refusal;
@@ -36,8 +37,9 @@ impl IdPool {
         let mut pool = self.unused.lock().await;
 
         // Reserve a new range if the current one is used up or expires too soon.
-        let is_usable =
-            |range: &ReservedIds| !range.ids.is_empty() && raft.cluster_time().plus(COMMIT_WITHIN) <= range.until;
+        let is_usable = |range: &ReservedIds| {
+            !range.ids.is_empty() && raft.cluster_time().plus(COMMIT_WITHIN) <= range.until
+        };
         let mut reservation = match pool.take() {
             Some(range) if is_usable(&range) => range,
             _ => raft.write(ReserveIds { random }).await?,
@@ -76,11 +78,13 @@ impl NamespaceServer {
     ) -> Result<Vec<PreparedBlob>, Refusal> {
         let PrepareBlob { chunk_size, size, .. } = request;
         let caller = client.clone();
-        let (replication, write_quorum) =
-            self.read_on_leader(move |view| Access::of(view, &caller)?.preparation_state(&request)).await?;
+        let (replication, write_quorum) = self
+            .read_on_leader(move |view| Access::of(view, &caller)?.preparation_state(&request))
+            .await?;
         self.raft.check_space().await?;
 
-        // Prepare no spare blobs until the upgrade is finalised. An older leader would commit a spare blob without checking that it suits its target.
+        // Prepare no spare blobs until the upgrade is finalised. An older leader would commit a
+        // spare blob without checking that it suits its target.
         let spares_max = if self.raft.state().level >= FormatLevel::SECOND {
             self.ids.prepared.lock().space_ahead(&preparer(client))
         } else {
@@ -89,12 +93,18 @@ impl NamespaceServer {
 
         let mut blobs = Vec::new();
         for _ in 0..=spares_max.min(more.into()) {
-            let nodes = self.choose(replication, write_quorum, &[], Some(size.into()), deadline).await?;
+            let nodes =
+                self.choose(replication, write_quorum, &[], Some(size.into()), deadline).await?;
             let number = self.ids.draw(&self.raft, self.entropy.number()).await?;
-            self.ids.prepared.lock().handle_prepared(self.raft.cluster_time(), &preparer(client), number)?;
+            self.ids.prepared.lock().handle_prepared(
+                self.raft.cluster_time(),
+                &preparer(client),
+                number,
+            )?;
             let blob = BlobId { number, random: self.entropy.number() };
 
-            let issuer = TokenIssuer::new(&self.raft)?.until(self.raft.cluster_time().plus(COMMIT_WITHIN));
+            let issuer =
+                TokenIssuer::new(&self.raft)?.until(self.raft.cluster_time().plus(COMMIT_WITHIN));
             let allocation = meta::small_file_placement(blob, chunk_size, write_quorum, nodes);
             let placement = issuer.placement(allocation, client.name());
             let permit = issuer.permit(&placement, client.name())?;
@@ -115,25 +125,35 @@ impl NamespaceServer {
     ) -> Result<(), Refusal> {
         let caller = client.clone();
         let is_refused = move |view: &dyn StateReader| {
-            let is_mismatch = Access::of(view, &caller)?.needs_other_copies(&commit.request, replication)?;
+            let is_mismatch =
+                Access::of(view, &caller)?.needs_other_copies(&commit.request, replication)?;
             Ok::<_, MetadataError>(is_mismatch && !meta::was_executed(view, commit.key)?)
         };
 
-        // Confirm a refusal with a linearizable read, because a new leader's local state may be stale.
-        if self.raft.look_up_local(is_refused.clone()).await.unwrap_or(true) && self.raft.look_up(is_refused).await? {
+        // Confirm a refusal with a linearizable read, because a new leader's local state may be
+        // stale.
+        if self.raft.look_up_local(is_refused.clone()).await.unwrap_or(true)
+            && self.raft.look_up(is_refused).await?
+        {
             return Err(Refusal::PreparedForOtherTarget);
         }
         Ok(())
     }
 
     /// Checks that a small blob was prepared for this client, and verifies its replicas' proofs.
-    pub(super) async fn confirm(&self, upload: SmallUpload, client: &Caller) -> Result<SmallBlob, Refusal> {
+    pub(super) async fn confirm(
+        &self,
+        upload: SmallUpload,
+        client: &Caller,
+    ) -> Result<SmallBlob, Refusal> {
         self.raft.check_leadership()?;
 
-        let confirm = |upload| meta::confirm_small_file(&self.raft.storage_nodes(), client.name(), upload);
+        let confirm =
+            |upload| meta::confirm_small_file(&self.raft.storage_nodes(), client.name(), upload);
         match confirm(upload.clone()) {
             Ok(blob) if !blob.chunk.holders.is_empty() => Ok(blob),
-            // Catch up and retry, because a new leader may not have applied the latest log entries yet.
+            // Catch up and retry, because a new leader may not have applied the latest log entries
+            // yet.
             _ => {
                 self.raft.read_index().await?;
                 confirm(upload)

@@ -24,26 +24,45 @@ impl NamespaceServer {
 
     /// Raises the format level, after checking that all metadata nodes support it.
     ///
-    /// The state machine checks the storage nodes. If a metadata node is downgraded after this check, it exits when it reaches the log entry.
-    pub(super) async fn raise_level(&self, request: Once<RaiseLevel>, client: &Caller) -> Result<bool, Refusal> {
+    /// The state machine checks the storage nodes. If a metadata node is downgraded after this
+    /// check, it exits when it reaches the log entry.
+    pub(super) async fn raise_level(
+        &self,
+        request: Once<RaiseLevel>,
+        client: &Caller,
+    ) -> Result<bool, Refusal> {
         let level = request.request.level;
         if level > self.raft.look_up(|view| meta::format_level(view)).await? {
-            try_join_all(self.raft.state().members.into_iter().map(|member| self.check_member(member, level))).await?;
+            try_join_all(
+                self.raft
+                    .state()
+                    .members
+                    .into_iter()
+                    .map(|member| self.check_member(member, level)),
+            )
+            .await?;
         }
 
         self.record(client, request).await
     }
 
     /// Checks that a metadata node responds, and that its build supports `level`.
-    pub(super) async fn check_member(&self, member: NodeAddress, level: FormatLevel) -> Result<(), Refusal> {
+    pub(super) async fn check_member(
+        &self,
+        member: NodeAddress,
+        level: FormatLevel,
+    ) -> Result<(), Refusal> {
         let NodeAddress { node, address } = member;
         let build = if self.endpoint.identity().node() == Some(node) {
             self.endpoint.build()
         } else {
             let destination = Destination { address, role: Role::Metadata, node: Some(node) };
             let deadline = Instant::now() + DESCRIBE_WITHIN;
-            let reply =
-                self.endpoint.peers().call(&destination, ConnectionClass::Control, &DescribeNode {}, deadline).await;
+            let reply = self
+                .endpoint
+                .peers()
+                .call(&destination, ConnectionClass::Control, &DescribeNode {}, deadline)
+                .await;
             reply.map_err(|_| Refusal::NodeSilent)?.build
         };
 

@@ -7,15 +7,15 @@ use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{BlobNumber, NodeId};
 use dfs_core::limit::{EAGER_CHUNK_BYTES_MAX, EXCLUDED_NODES_MAX, REPORT_GROUPS_MAX};
 use dfs_core::meta::{
-    self, Access, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, OpenGroup, PlaceGroup, PlacementNeed,
-    StateReader, StorageNodes, TakeOverUpload,
+    self, Access, Allocation, Caller, CreateUpload, CreatedUpload, MetadataError, OpenGroup,
+    PlaceGroup, PlacementNeed, StateReader, StorageNodes, TakeOverUpload,
 };
 use dfs_core::placement::{self, PlacementGoal};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    AllocateGroup, CreateBlob, CreatedBlob, FoundUpload, GroupPlacement, GroupReport, LocateUpload, ResumeUpload,
-    UploadGroup, UploadPage,
+    AllocateGroup, CreateBlob, CreatedBlob, FoundUpload, GroupPlacement, GroupReport, LocateUpload,
+    ResumeUpload, UploadGroup, UploadPage,
 };
 use dfs_engine::raft::StateView;
 use tokio::time::Instant;
@@ -37,10 +37,12 @@ impl NamespaceServer {
         let registry = self.raft.storage_nodes();
         let candidates = self.watcher.candidates(registry.staying().collect(), deadline).await?;
         let goal = PlacementGoal { replication, quorum, hosts: registry.staying_hosts() };
-        let mut nodes = match placement::choose(&candidates, goal, excluded, self.entropy.number()) {
+        let mut nodes = match placement::choose(&candidates, goal, excluded, self.entropy.number())
+        {
             Ok(nodes) => nodes,
             Err(refusal) => {
-                // Rule out a lost quorum first. Such a leader receives no heartbeats, so the nodes only appear to be missing.
+                // Rule out a lost quorum first. Such a leader receives no heartbeats, so the nodes
+                // only appear to be missing.
                 self.raft.check_leadership()?;
                 return Err(self.explain_shortage(refusal, quorum, deadline).await);
             }
@@ -55,7 +57,8 @@ impl NamespaceServer {
 
     /// Runs `read` on the leader's local state. Fails if this node is not the leader.
     ///
-    /// A failed read is retried as a linearizable read, because a new leader may not have applied the latest log entries yet.
+    /// A failed read is retried as a linearizable read, because a new leader may not have applied
+    /// the latest log entries yet.
     pub(super) async fn read_on_leader<T: Send + 'static>(
         &self,
         read: impl Fn(&StateView) -> Result<T, MetadataError> + Clone + Send + 'static,
@@ -71,7 +74,11 @@ impl NamespaceServer {
     }
 
     /// Adds node addresses and write tokens for `client` to an allocation.
-    fn placement(&self, allocation: Allocation, client: &Caller) -> Result<GroupPlacement, Refusal> {
+    fn placement(
+        &self,
+        allocation: Allocation,
+        client: &Caller,
+    ) -> Result<GroupPlacement, Refusal> {
         Ok(TokenIssuer::new(&self.raft)?.placement(allocation, client.name()))
     }
 
@@ -84,19 +91,26 @@ impl NamespaceServer {
     ) -> Result<CreatedBlob, Refusal> {
         let query = request.clone();
         let caller = client.clone();
-        let need = self.read_on_leader(move |view| Access::of(view, &caller)?.creation_state(&query)).await?;
+        let need = self
+            .read_on_leader(move |view| Access::of(view, &caller)?.creation_state(&query))
+            .await?;
 
         let upload = match need {
             PlacementNeed::Done(upload) => upload,
             PlacementNeed::Needed { replication, write_quorum } => {
                 self.raft.check_space().await?;
-                let nodes = self.choose(replication, write_quorum, &[], request.size_hint, deadline).await?;
-                self.raft.write_for(client, CreateUpload::new(request, nodes, self.entropy.number())).await?
+                let nodes = self
+                    .choose(replication, write_quorum, &[], request.size_hint, deadline)
+                    .await?;
+                self.raft
+                    .write_for(client, CreateUpload::new(request, nodes, self.entropy.number()))
+                    .await?
             }
         };
 
         let CreatedUpload { blob, replication, first_group } = upload;
-        let first_group = first_group.map(|allocation| self.placement(allocation, client)).transpose()?;
+        let first_group =
+            first_group.map(|allocation| self.placement(allocation, client)).transpose()?;
         Ok(CreatedBlob { blob, replication, first_group })
     }
 
@@ -111,14 +125,20 @@ impl NamespaceServer {
 
         let query = request.clone();
         let caller = client.clone();
-        let need = self.read_on_leader(move |view| Access::of(view, &caller)?.allocation_state(&query)).await?;
+        let need = self
+            .read_on_leader(move |view| Access::of(view, &caller)?.allocation_state(&query))
+            .await?;
 
         let allocation = match need {
             PlacementNeed::Done(allocation) => allocation,
             PlacementNeed::Needed { replication, write_quorum } => {
                 let reports = self.check_reports(request.blob, request.reports).await?;
-                let nodes = self.choose(replication, write_quorum, &request.excluded, None, deadline).await?;
-                self.raft.write_for(client, PlaceGroup::new(AllocateGroup { reports, ..request }, nodes)).await?
+                let nodes = self
+                    .choose(replication, write_quorum, &request.excluded, None, deadline)
+                    .await?;
+                self.raft
+                    .write_for(client, PlaceGroup::new(AllocateGroup { reports, ..request }, nodes))
+                    .await?
             }
         };
 
@@ -135,14 +155,20 @@ impl NamespaceServer {
             return Ok(reports);
         }
 
-        let check = move |view: &StateView| checked_reports(view, view.storage_nodes(), blob, reports.clone());
+        let check = move |view: &StateView| {
+            checked_reports(view, view.storage_nodes(), blob, reports.clone())
+        };
         self.read_on_leader(check).await
     }
 
     /// Finds an interrupted upload that the client can resume, and assigns it to the client.
     ///
     /// Usually there is none, and then nothing is written to the Raft log.
-    pub(super) async fn resume(&self, request: ResumeUpload, client: &Caller) -> Result<FoundUpload, Refusal> {
+    pub(super) async fn resume(
+        &self,
+        request: ResumeUpload,
+        client: &Caller,
+    ) -> Result<FoundUpload, Refusal> {
         let command = TakeOverUpload::from(request);
         let query = command.clone();
         match self.read(client, move |access| access.resumption_state(&query)).await? {
@@ -152,7 +178,11 @@ impl NamespaceServer {
     }
 
     /// Returns a page of an open upload's groups, with new write tokens.
-    pub(super) async fn locate_upload(&self, request: LocateUpload, client: &Caller) -> Result<UploadPage, Refusal> {
+    pub(super) async fn locate_upload(
+        &self,
+        request: LocateUpload,
+        client: &Caller,
+    ) -> Result<UploadPage, Refusal> {
         let groups = self.read(client, move |access| access.locate_upload(&request)).await?;
 
         let issuer = TokenIssuer::new(&self.raft)?;
@@ -171,7 +201,8 @@ fn checked_reports(
     blob: BlobNumber,
     reports: Vec<GroupReport>,
 ) -> Result<Vec<GroupReport>, MetadataError> {
-    // Refuse a blob number that is not assigned yet. Its proofs cannot be checked now, but its upload could be opened before the reports are applied.
+    // Refuse a blob number that is not assigned yet. Its proofs cannot be checked now, but its
+    // upload could be opened before the reports are applied.
     if blob >= meta::counters(view)?.next_blob {
         return Err(Refusal::UploadGone.into());
     }
@@ -224,10 +255,13 @@ mod tests {
     fn refusal_of_invented_copies(state: &StateOverlay<'_>, blob: BlobNumber) -> Option<Refusal> {
         let checksum = Digest::of(b"a");
         let holders = vec![NodeId(1), NodeId(2)];
-        let chunk = ChunkReport { index: ChunkIndex(0), length: 1, checksum, holders, proofs: Vec::new() };
+        let chunk =
+            ChunkReport { index: ChunkIndex(0), length: 1, checksum, holders, proofs: Vec::new() };
         let report = GroupReport { group: GroupIndex(0), epoch: Epoch::FIRST, chunks: vec![chunk] };
 
-        match checked_reports(state, &StorageNodes::read(state).unwrap(), blob, vec![report]).err()? {
+        match checked_reports(state, &StorageNodes::read(state).unwrap(), blob, vec![report])
+            .err()?
+        {
             MetadataError::Refused(refusal) => Some(refusal),
             MetadataError::State(error) => panic!("{error}"),
         }
@@ -238,7 +272,10 @@ mod tests {
         let mut state = StateOverlay::new(&EmptyState);
         let settings = ClusterSettings::default();
         let secret = TokenSecret([1; 32]);
-        apply(&mut state, Initialise { level: Default::default(), cluster: ClusterId(1), settings, secret });
+        apply(
+            &mut state,
+            Initialise { level: Default::default(), cluster: ClusterId(1), settings, secret },
+        );
 
         let blob = meta::counters(&state).unwrap().next_blob;
         assert_eq!(refusal_of_invented_copies(&state, blob), Some(Refusal::UploadGone));
@@ -253,7 +290,14 @@ mod tests {
         };
         apply(&mut state, CreateUpload::new(request, Vec::new(), 0));
 
-        assert_eq!(refusal_of_invented_copies(&state, blob), Some(Refusal::BadReport), "now the report is checked");
-        assert_eq!(refusal_of_invented_copies(&state, BlobNumber(blob.0 + 1)), Some(Refusal::UploadGone));
+        assert_eq!(
+            refusal_of_invented_copies(&state, blob),
+            Some(Refusal::BadReport),
+            "now the report is checked"
+        );
+        assert_eq!(
+            refusal_of_invented_copies(&state, BlobNumber(blob.0 + 1)),
+            Some(Refusal::UploadGone)
+        );
     }
 }

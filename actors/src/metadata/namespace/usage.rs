@@ -5,12 +5,19 @@ use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{self, Access, Caller, MetadataError, NodeRecord, StateReader, WriteLimits};
 use dfs_core::quorum::WriteQuorum;
 use dfs_core::refusal::Refusal;
-use dfs_core::wire::metadata::{Health, ListQuotas, QuotaInfo, QuotaPage, ShowSpace, Space, StorageLoad};
+use dfs_core::wire::metadata::{
+    Health, ListQuotas, QuotaInfo, QuotaPage, ShowSpace, Space, StorageLoad,
+};
 use tokio::time::Instant;
 
 impl NamespaceServer {
     /// Returns the total and free space for a file or directory, limited by its quotas.
-    pub(super) async fn space(&self, request: ShowSpace, client: &Caller, deadline: Instant) -> Result<Space, Refusal> {
+    pub(super) async fn space(
+        &self,
+        request: ShowSpace,
+        client: &Caller,
+        deadline: Instant,
+    ) -> Result<Space, Refusal> {
         let caller = client.clone();
         let read = move |view: &dyn StateReader| {
             let limits = Access::of(view, &caller)?.write_limits(request.inode)?;
@@ -25,35 +32,55 @@ impl NamespaceServer {
         let records: Vec<NodeRecord> = registry.iter().cloned().collect();
         let status = self.node_status(&records, deadline).await?;
 
-        // Refuse until a new leader knows every node's health. Otherwise it would report too little space.
+        // Refuse until a new leader knows every node's health. Otherwise it would report too little
+        // space.
         if status.iter().any(|node| node.health == Health::Unknown) {
             return Err(Refusal::Unavailable);
         }
 
-        let usable = overview::space(&registry, records.iter().zip(&status), &settings, *counters.coding).usable;
+        let usable =
+            overview::space(&registry, records.iter().zip(&status), &settings, *counters.coding)
+                .usable;
         let quorum = WriteQuorum::new(copies, counters.topology, &settings);
         let files = counters.files;
         let are_nodes_full = !blocking_disks(&records, &status, quorum).is_empty();
 
         let total_bytes = usable.total_bytes;
         let free_bytes = usable.free_bytes;
-        Ok(Space { total_bytes, free_bytes, files, free_files: None, are_nodes_full }.within(&quotas))
+        Ok(Space { total_bytes, free_bytes, files, free_files: None, are_nodes_full }
+            .within(&quotas))
     }
 
     /// Replaces a placement's `refusal` with [`Refusal::DisksFull`] if full disks are the cause.
-    pub(super) async fn explain_shortage(&self, refusal: Refusal, quorum: WriteQuorum, deadline: Instant) -> Refusal {
-        let records: Vec<NodeRecord> =
-            self.raft.storage_nodes().iter().filter(|record| record.mode.stays()).cloned().collect();
+    pub(super) async fn explain_shortage(
+        &self,
+        refusal: Refusal,
+        quorum: WriteQuorum,
+        deadline: Instant,
+    ) -> Refusal {
+        let records: Vec<NodeRecord> = self
+            .raft
+            .storage_nodes()
+            .iter()
+            .filter(|record| record.mode.stays())
+            .cloned()
+            .collect();
         let Ok(status) = self.node_status(&records, deadline).await else { return refusal };
 
-        let full_count = blocking_disks(&records, &status, quorum).iter().filter(|load| load.is_full()).count();
+        let full_count =
+            blocking_disks(&records, &status, quorum).iter().filter(|load| load.is_full()).count();
         if full_count == 0 {
             return refusal;
         }
 
         let full = u32::try_from(full_count).unwrap_or(u32::MAX);
         let nodes = u32::try_from(records.len()).unwrap_or(u32::MAX);
-        match self.raft.read_local(|view| meta::counters(view)).await.map(|counters| *counters.snapshot_bytes) {
+        match self
+            .raft
+            .read_local(|view| meta::counters(view))
+            .await
+            .map(|counters| *counters.snapshot_bytes)
+        {
             Ok(bytes @ 1..) => Refusal::DisksFullWithSnapshots { full, nodes, bytes },
             _ => Refusal::DisksFull { full, nodes },
         }
@@ -66,7 +93,8 @@ impl NamespaceServer {
     pub async fn for_each_quota(&self, mut visit: impl FnMut(QuotaInfo)) -> Result<(), Refusal> {
         let mut after = None;
         loop {
-            let page = self.read(&Caller::Cluster, move |access| access.list_quotas(&ListQuotas { after }));
+            let page = self
+                .read(&Caller::Cluster, move |access| access.list_quotas(&ListQuotas { after }));
             let QuotaPage { quotas, next } = page.await?;
             for quota in quotas {
                 visit(quota);
@@ -81,12 +109,18 @@ impl NamespaceServer {
 }
 
 /// Returns the loads of the nodes that refuse chunks, unless the others can meet `quorum`.
-fn blocking_disks(records: &[NodeRecord], status: &[NodeStatus], quorum: WriteQuorum) -> Vec<StorageLoad> {
+fn blocking_disks(
+    records: &[NodeRecord],
+    status: &[NodeStatus],
+    quorum: WriteQuorum,
+) -> Vec<StorageLoad> {
     let mut refusing_loads = Vec::new();
     let mut writable_domains = Vec::new();
 
     let nodes = records.iter().zip(status);
-    for (record, status) in nodes.filter(|(record, status)| record.mode.stays() && status.health != Health::Dead) {
+    for (record, status) in
+        nodes.filter(|(record, status)| record.mode.stays() && status.health != Health::Dead)
+    {
         match status.load.filter(|load| load.refuses_chunks) {
             Some(load) => refusing_loads.push(load),
             None => writable_domains.push(record.location.domains()),

@@ -54,15 +54,19 @@ impl BackupChoice {
 impl BackupNodes {
     /// Records a storage node's heartbeat, and returns true if the node should keep backups.
     ///
-    /// `has_space` is true if the node accepts chunks. The choice prefers nodes with free space, and then different failure domains. Ties go to the lowest id, so that the choice rarely changes.
+    /// `has_space` is true if the node accepts chunks. The choice prefers nodes with free space,
+    /// and then different failure domains. Ties go to the lowest id, so that the choice rarely
+    /// changes.
     pub fn choose(&self, node: NodeId, domains: Domains, has_space: bool) -> bool {
         let now = Instant::now();
         let mut choice = self.0.lock();
-        let previous = choice.nodes.insert(node, BackupCandidate { last_heartbeat: now, has_space, domains });
+        let previous =
+            choice.nodes.insert(node, BackupCandidate { last_heartbeat: now, has_space, domains });
 
-        let has_changed =
-            previous.is_none_or(|previous| (previous.has_space, previous.domains) != (has_space, domains));
-        let is_stale = choice.chosen_at.is_none_or(|chosen_at| now.duration_since(chosen_at) >= CHOICE_KEPT);
+        let has_changed = previous
+            .is_none_or(|previous| (previous.has_space, previous.domains) != (has_space, domains));
+        let is_stale =
+            choice.chosen_at.is_none_or(|chosen_at| now.duration_since(chosen_at) >= CHOICE_KEPT);
         if has_changed || is_stale {
             choice.refresh(now);
         }
@@ -86,8 +90,9 @@ mod tests {
         let nodes = BackupNodes::default();
         let places = [(1, 1), (1, 1), (1, 2), (2, 3), (2, 3), (2, 4)];
         let round = || -> Vec<u64> {
-            let keeps =
-                |(node, (zone, host))| nodes.choose(NodeId(node), Domains([zone, zone, host]), true).then_some(node);
+            let keeps = |(node, (zone, host))| {
+                nodes.choose(NodeId(node), Domains([zone, zone, host]), true).then_some(node)
+            };
             (1..).zip(places).filter_map(keeps).collect()
         };
 
@@ -104,12 +109,18 @@ mod tests {
             for node in live_nodes() {
                 nodes.choose(NodeId(node), Domains::default(), has_space(node));
             }
-            live_nodes().filter(|node| nodes.choose(NodeId(*node), Domains::default(), has_space(*node))).collect()
+            live_nodes()
+                .filter(|node| nodes.choose(NodeId(*node), Domains::default(), has_space(*node)))
+                .collect()
         };
 
         assert_eq!(chosen(|_| true, 0), [1, 2, 3]);
         assert_eq!(chosen(|node| node != 2, 0), [1, 3, 4]);
-        assert_eq!(chosen(|_| false, 0), [1, 2, 3], "the metadata changes even if all disks are full");
+        assert_eq!(
+            chosen(|_| false, 0),
+            [1, 2, 3],
+            "the metadata changes even if all disks are full"
+        );
 
         tokio::time::advance(SILENCE_MAX).await;
         assert_eq!(chosen(|_| true, 1), [2, 3, 4]);

@@ -1,11 +1,16 @@
 //! Frees the space of deleted files and expired uploads, while this node is the metadata leader.
 //!
-//! The metadata keeps a numbered list of blobs that no file uses any more: the *freed list* (`reclaim` in the state machine). Storage nodes receive its entries in heartbeat replies, and delete the chunks. [`FreedSpace`] *releases* an entry to them only when both conditions hold:
+//! The metadata keeps a numbered list of blobs that no file uses any more: the *freed list*
+//! (`reclaim` in the state machine). Storage nodes receive its entries in heartbeat replies, and
+//! delete the chunks. [`FreedSpace`] *releases* an entry to them only when both conditions hold:
 //!
-//! - A metadata backup contains the entry. Otherwise, a recovery could bring back files whose chunks are deleted.
+//! - A metadata backup contains the entry. Otherwise, a recovery could bring back files whose
+//!   chunks are deleted.
 //! - All earlier repair orders have ended. Otherwise, they could still copy the chunks.
 //!
-//! When storage nodes are low on space, deleted files and stalled uploads are freed early, oldest first, and backups become more frequent. Purged files and large amounts of overwritten data are *urgent*: freeing them triggers a backup at once.
+//! When storage nodes are low on space, deleted files and stalled uploads are freed early, oldest
+//! first, and backups become more frequent. Purged files and large amounts of overwritten data are
+//! *urgent*: freeing them triggers a backup at once.
 
 use dfs_core::id::NodeId;
 use dfs_core::limit::{CHUNK_BYTES_DEFAULT, ORDER_LEASE_MS};
@@ -34,7 +39,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const UPLOADS_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// After this time, earlier repair orders count as ended even if repair was never idle.
 ///
-/// It is two lease periods, because a lease restarts when its order is sent again. A copy on a slow link can take longer; the target's next inventory then removes the replica.
+/// It is two lease periods, because a lease restarts when its order is sent again. A copy on a slow
+/// link can take longer; the target's next inventory then removes the replica.
 const ORDERS_END_AFTER: Duration = Duration::from_millis(2 * ORDER_LEASE_MS);
 
 /// A storage node is low on space if less than its capacity divided by this number is free.
@@ -88,13 +94,15 @@ impl Progress {
     ///
     /// Returns `None` if no urgent entries are waiting.
     fn urgent_waits_for(&self) -> Option<u64> {
-        // Also consider the nodes' positions. `released` starts at zero on a new leader, even if the nodes deleted the entries long ago.
+        // Also consider the nodes' positions. `released` starts at zero on a new leader, even if
+        // the nodes deleted the entries long ago.
         let deleted_before = self.deleted.values().copied().min()?;
         if self.released.max(deleted_before) >= self.urgent_before {
             return None;
         }
 
-        let part = self.parts.iter().find(|part| part.end >= self.urgent_before).or(self.parts.back())?;
+        let part =
+            self.parts.iter().find(|part| part.end >= self.urgent_before).or(self.parts.back())?;
         Some(part.index)
     }
 }
@@ -117,7 +125,8 @@ impl NodeSpace {
 
 /// A range of the freed list that is released as a unit.
 ///
-/// The leader adds a part whenever it sees the list grow, because it cannot know at which log index the next backup will end.
+/// The leader adds a part whenever it sees the list grow, because it cannot know at which log index
+/// the next backup will end.
 #[derive(Debug)]
 struct Part {
     /// The position after the part's last entry.
@@ -131,15 +140,22 @@ struct Part {
 impl FreedSpace {
     /// Records a heartbeat, and returns the position up to which the freed list is released.
     ///
-    /// `deleted_before` is the node's position in the freed list, and `backup` is the last log index in its backup. `no_copies_at` is the last time at which repair was known to be idle.
-    pub fn record(&self, node: NodeId, deleted_before: u64, backup: Option<u64>, no_copies_at: Option<Instant>) -> u64 {
+    /// `deleted_before` is the node's position in the freed list, and `backup` is the last log
+    /// index in its backup. `no_copies_at` is the last time at which repair was known to be idle.
+    pub fn record(
+        &self,
+        node: NodeId,
+        deleted_before: u64,
+        backup: Option<u64>,
+        no_copies_at: Option<Instant>,
+    ) -> u64 {
         let mut progress = self.progress.lock();
         progress.deleted.insert(node, deleted_before);
         progress.backed_up = progress.backed_up.max(backup);
 
         let is_ready = |part: &&Part| {
-            let orders_ended =
-                no_copies_at.is_some_and(|at| at >= part.since) || part.since.elapsed() >= ORDERS_END_AFTER;
+            let orders_ended = no_copies_at.is_some_and(|at| at >= part.since)
+                || part.since.elapsed() >= ORDERS_END_AFTER;
             orders_ended && backup.is_some_and(|backup| backup >= part.index)
         };
         let ready_count = progress.parts.iter().take_while(is_ready).count();
@@ -164,7 +180,8 @@ impl FreedSpace {
         self.progress.lock().backed_up
     }
 
-    /// Returns the size of the largest backup that a storage node has reported to this leader, in bytes.
+    /// Returns the size of the largest backup that a storage node has reported to this leader, in
+    /// bytes.
     pub fn backup_bytes(&self) -> u64 {
         self.progress.lock().backup_bytes
     }
@@ -172,7 +189,8 @@ impl FreedSpace {
     /// Returns what is delaying the deletion of freed blobs. `nodes` are all storage nodes.
     pub fn wait(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<FreeingWait> {
         let progress = self.progress.lock();
-        let is_behind = |node: &NodeId| progress.deleted.get(node).copied().unwrap_or(0) < progress.released;
+        let is_behind =
+            |node: &NodeId| progress.deleted.get(node).copied().unwrap_or(0) < progress.released;
 
         match progress.parts.front() {
             Some(part) if progress.backed_up < Some(part.index) => Some(FreeingWait::Backup),
@@ -187,7 +205,8 @@ impl FreedSpace {
     pub fn backup_age_max_ms(&self, settings: &ClusterSettings, backup: Option<u64>) -> u64 {
         let progress = self.progress.lock();
         let low_space_limit = if progress.needs_backups { BACKUP_AGE_SHORT_MS } else { u64::MAX };
-        let urgent_limit = if backup < progress.urgent_waits_for() { BACKUP_AGE_URGENT_MS } else { u64::MAX };
+        let urgent_limit =
+            if backup < progress.urgent_waits_for() { BACKUP_AGE_URGENT_MS } else { u64::MAX };
         settings.backup_interval_ms.min(low_space_limit).min(urgent_limit)
     }
 
@@ -203,15 +222,20 @@ impl FreedSpace {
 
     /// Decides whether space is so low that deleted files must be freed early.
     ///
-    /// This is the case if, even after deleting `freed_bytes`, most nodes are low on space and the others are too few for a new file.
+    /// This is the case if, even after deleting `freed_bytes`, most nodes are low on space and the
+    /// others are too few for a new file.
     fn check_space(&self, replication: u8, freed_bytes: u64) -> bool {
         let mut progress = self.progress.lock();
-        let low_count = progress.space.values().filter(|(_, space)| space.is_short(freed_bytes)).count();
+        let low_count =
+            progress.space.values().filter(|(_, space)| space.is_short(freed_bytes)).count();
         let node_count = progress.space.len();
-        let is_short = 2 * low_count > node_count && node_count - low_count < usize::from(replication);
+        let is_short =
+            2 * low_count > node_count && node_count - low_count < usize::from(replication);
 
         if is_short && !progress.needs_backups {
-            tracing::warn!("storage nodes have little free space; deleted files are freed before their time");
+            tracing::warn!(
+                "storage nodes have little free space; deleted files are freed before their time"
+            );
         }
 
         // Keep the backups frequent until the data that was freed early is deleted.
@@ -228,9 +252,12 @@ impl FreedSpace {
             return;
         }
 
-        // At the limit, drop the part whose neighbours are closest together. The next part then covers its entries.
+        // At the limit, drop the part whose neighbours are closest together. The next part then
+        // covers its entries.
         if progress.parts.len() == PARTS_MAX {
-            let gap = |middle: &usize| progress.parts[middle + 1].index - progress.parts[middle - 1].index;
+            let gap = |middle: &usize| {
+                progress.parts[middle + 1].index - progress.parts[middle - 1].index
+            };
             if let Some(middle) = (1..PARTS_MAX - 1).min_by_key(gap) {
                 progress.parts.remove(middle);
             }
@@ -242,10 +269,15 @@ impl FreedSpace {
     /// Returns the lowest position in the freed list among `nodes`.
     fn deleted_before(&self, nodes: impl IntoIterator<Item = NodeId>) -> u64 {
         let progress = self.progress.lock();
-        nodes.into_iter().map(|node| progress.deleted.get(&node).copied().unwrap_or(0)).min().unwrap_or(0)
+        nodes
+            .into_iter()
+            .map(|node| progress.deleted.get(&node).copied().unwrap_or(0))
+            .min()
+            .unwrap_or(0)
     }
 
-    /// Frees space until the returned future is dropped. Call this when this node becomes the leader.
+    /// Frees space until the returned future is dropped. Call this when this node becomes the
+    /// leader.
     pub async fn reclaim(self, raft: RaftHandle) -> Infallible {
         *self.progress.lock() = Progress::default();
         let leads_since = Instant::now();
@@ -261,13 +293,15 @@ impl FreedSpace {
                 }
             }
 
-            // A new leader judges the free space only after all storage nodes have had time to report it.
+            // A new leader judges the free space only after all storage nodes have had time to
+            // report it.
             let knows_space = leads_since.elapsed() >= SILENCE_MAX;
             let started_at = Instant::now();
-            had_work = self.reclaim_once(&raft, knows_space, had_work).await.unwrap_or_else(|refusal| {
-                tracing::debug!(%refusal, "the space of deleted files was not freed");
-                false
-            });
+            had_work =
+                self.reclaim_once(&raft, knows_space, had_work).await.unwrap_or_else(|refusal| {
+                    tracing::debug!(%refusal, "the space of deleted files was not freed");
+                    false
+                });
 
             sleep((started_at.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
             if !had_work {
@@ -284,7 +318,12 @@ impl FreedSpace {
     /// Frees one batch of space. Returns false if there was nothing to free.
     ///
     /// `had_work` is the result of the previous call.
-    async fn reclaim_once(&self, raft: &RaftHandle, knows_space: bool, had_work: bool) -> Result<bool, Refusal> {
+    async fn reclaim_once(
+        &self,
+        raft: &RaftHandle,
+        knows_space: bool,
+        had_work: bool,
+    ) -> Result<bool, Refusal> {
         let live_position = self.deleted_by_live_nodes();
         let read = move |view: &StateView| {
             let replication = meta::cluster(view)?.map_or(1, |(_, settings)| settings.replication);
@@ -300,12 +339,14 @@ impl FreedSpace {
 
         let deleted_before = self.deleted_before(raft.storage_nodes().iter().map(|node| node.node));
         let command = ReclaimSpace { deleted_before, is_short, expired_uploads: Vec::new() };
-        // After a batch with work, skip the dry run. There is probably more, and the dry run costs as much as the work itself.
+        // After a batch with work, skip the dry run. There is probably more, and the dry run costs
+        // as much as the work itself.
         if had_work { raft.write(command).await } else { propose(raft, command).await }
     }
 }
 
-/// Writes the command to the log, unless it would do nothing. Returns false if there was nothing to do.
+/// Writes the command to the log, unless it would do nothing. Returns false if there was nothing to
+/// do.
 async fn propose(raft: &RaftHandle, command: ReclaimSpace) -> Result<bool, Refusal> {
     let now = raft.cluster_time();
     let dry_run = command.clone();
@@ -317,9 +358,13 @@ async fn propose(raft: &RaftHandle, command: ReclaimSpace) -> Result<bool, Refus
 async fn close_expired_uploads(raft: &RaftHandle, is_short: bool) -> Result<(), Refusal> {
     let mut after = None;
     loop {
-        let (expired_uploads, next) = raft.read_local(move |view| meta::expired_uploads(view, is_short, after)).await?;
+        let (expired_uploads, next) =
+            raft.read_local(move |view| meta::expired_uploads(view, is_short, after)).await?;
         if !expired_uploads.is_empty() {
-            tracing::info!(uploads = expired_uploads.len(), "closing uploads that have made no progress");
+            tracing::info!(
+                uploads = expired_uploads.len(),
+                "closing uploads that have made no progress"
+            );
             propose(raft, ReclaimSpace { deleted_before: 0, is_short, expired_uploads }).await?;
         }
 
@@ -346,13 +391,21 @@ mod tests {
         assert_eq!(freed.wait([]), Some(FreeingWait::RepairCopies));
 
         tokio::time::advance(ORDERS_END_AFTER).await;
-        assert_eq!([heartbeat(2, 0, None), heartbeat(3, 0, Some(99))], [0, 0], "no backup contains it");
+        assert_eq!(
+            [heartbeat(2, 0, None), heartbeat(3, 0, Some(99))],
+            [0, 0],
+            "no backup contains it"
+        );
         assert_eq!([heartbeat(1, 0, Some(119)), heartbeat(2, 0, None)], [7, 7]);
         assert_eq!([heartbeat(1, 7, None), heartbeat(2, 5, Some(120))], [7, 9]);
 
         assert_eq!(freed.deleted_before([NodeId(1), NodeId(2)]), 5);
         assert_eq!(freed.wait([NodeId(2)]), Some(FreeingWait::Node(NodeId(2))));
-        assert_eq!(freed.deleted_before([NodeId(1), NodeId(4)]), 0, "no heartbeat from this node yet");
+        assert_eq!(
+            freed.deleted_before([NodeId(1), NodeId(4)]),
+            0,
+            "no heartbeat from this node yet"
+        );
 
         let no_copies_at = Instant::now();
         tokio::time::advance(Duration::from_secs(1)).await;
@@ -392,10 +445,18 @@ mod tests {
         freed.listed(9, 120);
         freed.listed(11, 130);
         assert_eq!([None, Some(119), Some(120)].map(is_asked), [true, true, false]);
-        assert_eq!(freed.record(NodeId(1), 3, Some(120), None), 0, "an order may still copy a chunk");
+        assert_eq!(
+            freed.record(NodeId(1), 3, Some(120), None),
+            0,
+            "an order may still copy a chunk"
+        );
 
         tokio::time::advance(ORDERS_END_AFTER).await;
-        assert_eq!(freed.record(NodeId(2), 3, Some(119), None), 5, "urgent content needs a backup too");
+        assert_eq!(
+            freed.record(NodeId(2), 3, Some(119), None),
+            5,
+            "urgent content needs a backup too"
+        );
         assert_eq!(freed.record(NodeId(1), 3, Some(120), None), 9);
         assert!(!is_asked(None), "other content waits for the next regular backup");
     }
@@ -405,8 +466,11 @@ mod tests {
         let freed = FreedSpace::default();
         const GIB: u64 = 1 << 30;
         let report_space = |node, chunks: u64, available: u64| {
-            let load =
-                StorageLoad { chunk_bytes: chunks * GIB, available_bytes: available * GIB, ..Default::default() };
+            let load = StorageLoad {
+                chunk_bytes: chunks * GIB,
+                available_bytes: available * GIB,
+                ..Default::default()
+            };
             freed.record_space(NodeId(node), &load);
         };
 

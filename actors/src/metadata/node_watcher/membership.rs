@@ -1,6 +1,7 @@
 //! Serves the registrations, heartbeats and inventories of storage nodes.
 //!
-//! Each request runs in its own task, so that slow writes to the Raft log do not delay the `NodeWatcher`.
+//! Each request runs in its own task, so that slow writes to the Raft log do not delay the
+//! `NodeWatcher`.
 
 use super::{ReceivedHeartbeat, WatcherArguments, WatcherMessage};
 use crate::metadata::key_gate::Sender;
@@ -8,19 +9,21 @@ use crate::metadata::repair_scheduler::{NodeOrders, OtherNodes, RepairMessage};
 use crate::metadata::token_issuer::TokenIssuer;
 use dfs_core::id::{Incarnation, NodeId};
 use dfs_core::limit::{
-    CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, REPORTS_PER_HEARTBEAT_MAX,
+    CODING_BACKUP_AGE_MS, COPIES_AT_ONCE_MAX, DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX,
+    REPORTS_PER_HEARTBEAT_MAX,
 };
 use dfs_core::liveness::NodeStatus;
 use dfs_core::meta::{
-    self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies, UncountSpreadCopies,
+    self, RecordCopies, RecordReceipts, RegisterNode, StateError, UncountCopies,
+    UncountSpreadCopies,
 };
 use dfs_core::refusal::Refusal;
 use dfs_core::token::{CopyProof, Permission};
 use dfs_core::wire::Request;
 use dfs_core::wire::membership::{
-    CheckInventory, CheckWrites, CheckedInventory, CheckedWrites, DropCopies, DroppedCopies, FetchRevocations,
-    FreedBlobs, Heartbeat, HeartbeatReply, LateReport, Order, OrderTask, Receipt, Register, Registered, Report,
-    ReportRevocations, ReturnRevocations,
+    CheckInventory, CheckWrites, CheckedInventory, CheckedWrites, DropCopies, DroppedCopies,
+    FetchRevocations, FreedBlobs, Heartbeat, HeartbeatReply, LateReport, Order, OrderTask, Receipt,
+    Register, Registered, Report, ReportRevocations, ReturnRevocations,
 };
 use dfs_core::wire::metadata::{Decision, Health, NodeMode, StartKind};
 use dfs_engine::raft::StateView;
@@ -48,7 +51,8 @@ impl WatcherArguments {
             return drop(inbound.exchange.refuse(refusal).await);
         }
 
-        // Accept a new key even if it cannot be recorded now. The handlers check the leadership and the metadata's history themselves.
+        // Accept a new key even if it cannot be recorded now. The handlers check the leadership and
+        // the metadata's history themselves.
         if let Err(refusal) = self.keys.check(&Sender::of(&inbound), true).await {
             return drop(inbound.exchange.refuse(refusal).await);
         }
@@ -91,34 +95,49 @@ impl WatcherArguments {
     }
 
     /// Compares a page of a storage node's chunk records with the metadata.
-    async fn check_inventory(&self, node: NodeId, inbound: &InboundRequest) -> Result<CheckedInventory, Refusal> {
+    async fn check_inventory(
+        &self,
+        node: NodeId,
+        inbound: &InboundRequest,
+    ) -> Result<CheckedInventory, Refusal> {
         let request: CheckInventory = inbound.decode()?;
         if request.records.len() > INVENTORY_PAGE_MAX {
             return Err(Refusal::TooLarge);
         }
 
         let is_newest = self.is_proven_newest(node, inbound.deadline).await?;
-        let OtherNodes { alive, has_six_hosts } = self.repair.alive_without_copies_to(node, inbound.deadline).await?;
+        let OtherNodes { alive, has_six_hosts } =
+            self.repair.alive_without_copies_to(node, inbound.deadline).await?;
 
         let read = self.raft.read(move |view| {
-            let other_replicas = meta::OtherCopies { alive: &alive, is_one_per_host: has_six_hosts };
+            let other_replicas =
+                meta::OtherCopies { alive: &alive, is_one_per_host: has_six_hosts };
             meta::check_inventory(view, node, other_replicas, &request)
         });
         let reply = read.await?;
         self.raft.check_history()?;
 
         // Declare no chunks garbage while the metadata could be outdated.
-        Ok(if is_newest { reply } else { CheckedInventory { garbage: Vec::new(), is_partial: true, ..reply } })
+        Ok(if is_newest {
+            reply
+        } else {
+            CheckedInventory { garbage: Vec::new(), is_partial: true, ..reply }
+        })
     }
 
     /// Tells a storage node which of its recent writes are leftovers that it can delete.
-    async fn check_writes(&self, node: NodeId, inbound: &InboundRequest) -> Result<CheckedWrites, Refusal> {
+    async fn check_writes(
+        &self,
+        node: NodeId,
+        inbound: &InboundRequest,
+    ) -> Result<CheckedWrites, Refusal> {
         let request: CheckWrites = inbound.decode()?;
         if request.records.len() > INVENTORY_PAGE_MAX {
             return Err(Refusal::TooLarge);
         }
 
-        let mut reply = self.raft.read(move |view| meta::check_writes(view, node, &request)).await?;
+        let mut reply =
+            self.raft.read(move |view| meta::check_writes(view, node, &request)).await?;
         if !reply.left_over.is_empty() && !self.is_proven_newest(node, inbound.deadline).await? {
             // Postpone the deletions while the metadata could be outdated.
             reply.undecided.append(&mut reply.left_over);
@@ -130,9 +149,11 @@ impl WatcherArguments {
 
     /// Returns true if no running storage node can know newer metadata than this leader.
     ///
-    /// This holds once `node` and all other nodes that are not dead have reported their positions. Until then, an unknown chunk may belong to a newer state.
+    /// This holds once `node` and all other nodes that are not dead have reported their positions.
+    /// Until then, an unknown chunk may belong to a newer state.
     async fn is_proven_newest(&self, node: NodeId, deadline: Instant) -> Result<bool, Refusal> {
-        let nodes: Vec<NodeId> = self.raft.storage_nodes().iter().map(|record| record.node).collect();
+        let nodes: Vec<NodeId> =
+            self.raft.storage_nodes().iter().map(|record| record.node).collect();
         let status = self.handle.status(nodes.clone(), deadline).await?;
 
         let is_settled = |(other, status): (&NodeId, &NodeStatus)| {
@@ -143,20 +164,33 @@ impl WatcherArguments {
     }
 
     /// Removes a node's surplus replicas from the metadata, so that the node can delete them.
-    async fn drop_copies(&self, node: NodeId, inbound: &InboundRequest) -> Result<DroppedCopies, Refusal> {
+    async fn drop_copies(
+        &self,
+        node: NodeId,
+        inbound: &InboundRequest,
+    ) -> Result<DroppedCopies, Refusal> {
         let DropCopies { incarnation, records } = inbound.decode()?;
         if records.len() > DROPPED_COPIES_MAX {
             return Err(Refusal::TooLarge);
         }
 
-        let OtherNodes { alive, has_six_hosts } = self.repair.alive_without_copies_to(node, inbound.deadline).await?;
+        let OtherNodes { alive, has_six_hosts } =
+            self.repair.alive_without_copies_to(node, inbound.deadline).await?;
         if alive.is_empty() {
-            let drops = self.raft.look_up(move |view| meta::node(view, node)).await?.map_or(0, |node| node.drops);
+            let drops = self
+                .raft
+                .look_up(move |view| meta::node(view, node))
+                .await?
+                .map_or(0, |node| node.drops);
             return Ok(DroppedCopies { dropped: Vec::new(), drops });
         }
 
         let command = UncountCopies { node, incarnation, records, alive };
-        if has_six_hosts { self.raft.write(UncountSpreadCopies(command)).await } else { self.raft.write(command).await }
+        if has_six_hosts {
+            self.raft.write(UncountSpreadCopies(command)).await
+        } else {
+            self.raft.write(command).await
+        }
     }
 
     /// Registers a storage process, and returns its incarnation and the cluster's configuration.
@@ -167,7 +201,8 @@ impl WatcherArguments {
         watcher: &ActorRef<WatcherMessage>,
     ) -> Result<Registered, Refusal> {
         let request: Register = inbound.decode()?;
-        let (cluster, settings) = self.raft.look_up(|view| meta::cluster(view)).await?.ok_or(Refusal::Unavailable)?;
+        let (cluster, settings) =
+            self.raft.look_up(|view| meta::cluster(view)).await?.ok_or(Refusal::Unavailable)?;
         if request.cluster.is_some_and(|claimed| claimed.id != cluster.id) {
             tracing::warn!(%node, "refused a storage node of another cluster; its data is kept");
             return Err(Refusal::WrongCluster);
@@ -177,7 +212,9 @@ impl WatcherArguments {
         let Register { boot, store, address, load, .. } = request;
         // If the same process registers again, nothing is written to the log.
         let existing_incarnation = match self.raft.storage_nodes().get(node) {
-            Some(record) if record.boot == boot && record.mode != NodeMode::Removed => Some(record.incarnation),
+            Some(record) if record.boot == boot && record.mode != NodeMode::Removed => {
+                Some(record.incarnation)
+            }
             _ => None,
         };
         let incarnation = match existing_incarnation {
@@ -187,14 +224,31 @@ impl WatcherArguments {
         tracing::info!(%node, %incarnation, %store, %address, "a storage node has registered");
 
         // The registration counts as the node's first heartbeat.
-        let heartbeat =
-            ReceivedHeartbeat { node, incarnation, load, leaving: false, slow: Vec::new(), unreached: Vec::new() };
+        let heartbeat = ReceivedHeartbeat {
+            node,
+            incarnation,
+            load,
+            leaving: false,
+            slow: Vec::new(),
+            unreached: Vec::new(),
+        };
         let _ = watcher.send_message(WatcherMessage::Heartbeat(heartbeat));
 
-        let secret = self.raft.read_local(|view| meta::token_secret(view)).await?.ok_or(Refusal::Unavailable)?;
+        let secret = self
+            .raft
+            .read_local(|view| meta::token_secret(view))
+            .await?
+            .ok_or(Refusal::Unavailable)?;
         let members = self.raft.leadership().members;
         let key = secret.key(node, store);
-        Ok(Registered { cluster, incarnation, members, settings, key, level: self.raft.state().level })
+        Ok(Registered {
+            cluster,
+            incarnation,
+            members,
+            settings,
+            key,
+            level: self.raft.state().level,
+        })
     }
 
     /// Writes a new storage process to the Raft log, and returns its incarnation.
@@ -212,7 +266,8 @@ impl WatcherArguments {
             Some(record) if record.store == store => StartKind::Restarted,
             Some(_) => StartKind::NewStore,
         };
-        let decision = Decision::StorageNodeStarted { node, start, address, location: location.clone() };
+        let decision =
+            Decision::StorageNodeStarted { node, start, address, location: location.clone() };
 
         let command = RegisterNode { node, boot, store, address, location, build: inbound.build };
         let incarnation = self.raft.write(command).await?;
@@ -223,7 +278,12 @@ impl WatcherArguments {
     /// Checks that a process with a different store or address may take over a node's id.
     ///
     /// The process could be running on a clone of the node's machine, or with the wrong disk.
-    async fn check_takeover(&self, node: NodeId, request: &Register, inbound: &InboundRequest) -> Result<(), Refusal> {
+    async fn check_takeover(
+        &self,
+        node: NodeId,
+        request: &Register,
+        inbound: &InboundRequest,
+    ) -> Result<(), Refusal> {
         let nodes = self.raft.storage_nodes();
         let Some(record) = nodes.get(node) else { return Ok(()) };
         let is_unchanged = record.store == request.store && record.address == request.address;
@@ -231,8 +291,10 @@ impl WatcherArguments {
             return Ok(());
         }
 
-        let status = self.handle.status(vec![node], inbound.deadline).await?.pop().unwrap_or_default();
-        // A request from the old process's port proves that it has exited. Treat it as dead at once, so that its lost replicas stop counting.
+        let status =
+            self.handle.status(vec![node], inbound.deadline).await?.pop().unwrap_or_default();
+        // A request from the old process's port proves that it has exited. Treat it as dead at
+        // once, so that its lost replicas stop counting.
         let health = if inbound.address == record.address { Health::Dead } else { status.health };
 
         match health {
@@ -241,7 +303,10 @@ impl WatcherArguments {
                 let first = record.address;
                 let second = request.address;
                 tracing::warn!(%node, %first, %second, "a second process wants the number of a live storage node");
-                Err(Refusal::NodeInUse { address: first, silent: status.silent.unwrap_or_default() })
+                Err(Refusal::NodeInUse {
+                    address: first,
+                    silent: status.silent.unwrap_or_default(),
+                })
             }
             _ if record.store != request.store && !request.may_replace => Err(Refusal::OtherStore),
             Health::Suspect | Health::Dead => Ok(()),
@@ -250,7 +315,8 @@ impl WatcherArguments {
 
     /// In a large cluster, delays a heartbeat until the next time slot.
     ///
-    /// Nodes that get their replies together also send their next heartbeats together, so the leader wakes up once for all of them.
+    /// Nodes that get their replies together also send their next heartbeats together, so the
+    /// leader wakes up once for all of them.
     async fn wait_for_slot(&self) {
         let is_large_cluster = self.raft.storage_nodes().iter().nth(FEW_NODES_MAX).is_some();
         if is_large_cluster && let Some(settings) = self.raft.state().settings {
@@ -284,7 +350,8 @@ impl WatcherArguments {
             self.wait_for_slot().await;
         }
 
-        // A leader without a majority refuses heartbeats, so that storage nodes look for the new leader.
+        // A leader without a majority refuses heartbeats, so that storage nodes look for the new
+        // leader.
         self.raft.check_leadership()?;
         if heartbeat.reports.len() > REPORTS_PER_HEARTBEAT_MAX {
             return Err(Refusal::TooLarge);
@@ -308,8 +375,11 @@ impl WatcherArguments {
 
         // Record the node's health, space and reports.
         let stays = self.raft.storage_nodes().get(node).is_some_and(|node| node.mode.stays());
-        let keeps_backups =
-            self.backups.choose(node, self.raft.storage_nodes().domains(node), stays && !load.refuses_chunks);
+        let keeps_backups = self.backups.choose(
+            node,
+            self.raft.storage_nodes().domains(node),
+            stays && !load.refuses_chunks,
+        );
         let health_report = ReceivedHeartbeat { node, incarnation, load, leaving, slow, unreached };
         let _ = watcher.send_message(WatcherMessage::Heartbeat(health_report));
         self.freed.record_space(node, &load);
@@ -318,11 +388,15 @@ impl WatcherArguments {
 
         // Collect the node's work: repair orders, and blobs to delete.
         copying.truncate(COPIES_AT_ONCE_MAX);
-        let NodeOrders { orders, surplus } = self.repair.orders(node, copying, inbound.deadline).await?;
+        let NodeOrders { orders, surplus } =
+            self.repair.orders(node, copying, inbound.deadline).await?;
         let orders = self.add_tokens(node, &inbound.peer, orders)?;
-        let released_before = self.freed.record(node, deleted_before, backup, self.repair.no_copies_at());
+        let released_before =
+            self.freed.record(node, deleted_before, backup, self.repair.no_copies_at());
         let freed = if released_before > deleted_before && !is_deleting {
-            self.raft.read_local(move |view| meta::freed_blobs(view, deleted_before, released_before)).await?
+            self.raft
+                .read_local(move |view| meta::freed_blobs(view, deleted_before, released_before))
+                .await?
         } else {
             FreedBlobs::default()
         };
@@ -333,11 +407,13 @@ impl WatcherArguments {
         let members = state.members;
 
         // Ask for a backup sooner while erasure coding is waiting for one.
-        let coding_limit_ms = if self.repair.awaits_backup() { CODING_BACKUP_AGE_MS } else { u64::MAX };
-        let backup_age_max_ms =
-            keeps_backups.then(|| self.freed.backup_age_max_ms(&settings, backup).min(coding_limit_ms));
+        let coding_limit_ms =
+            if self.repair.awaits_backup() { CODING_BACKUP_AGE_MS } else { u64::MAX };
+        let backup_age_max_ms = keeps_backups
+            .then(|| self.freed.backup_age_max_ms(&settings, backup).min(coding_limit_ms));
 
-        let probed = self.handle.0.ask(|port| WatcherMessage::Probed(node, port), inbound.deadline).await?;
+        let probed =
+            self.handle.0.ask(|port| WatcherMessage::Probed(node, port), inbound.deadline).await?;
         let probed = TokenIssuer::new(&self.raft)?.addresses(probed);
 
         Ok(HeartbeatReply {
@@ -362,7 +438,12 @@ impl WatcherArguments {
     /// Adds the tokens that `source` needs to carry out its orders.
     ///
     /// They let it write a replica to the target node, and read the shards of a stripe.
-    fn add_tokens(&self, source: NodeId, peer: &PeerIdentity, mut orders: Vec<Order>) -> Result<Vec<Order>, Refusal> {
+    fn add_tokens(
+        &self,
+        source: NodeId,
+        peer: &PeerIdentity,
+        mut orders: Vec<Order>,
+    ) -> Result<Vec<Order>, Refusal> {
         let issuer = TokenIssuer::new(&self.raft)?;
         let reader = peer.client_name();
 
@@ -370,17 +451,22 @@ impl WatcherArguments {
             if let OrderTask::Copy { chunk, epoch, checksum, copy, .. }
             | OrderTask::Rebuild { chunk, epoch, checksum, copy, .. } = order.task
             {
-                order.token = issuer.issue(copy.target, &Permission::Copy { source, chunk, epoch, checksum });
+                order.token =
+                    issuer.issue(copy.target, &Permission::Copy { source, chunk, epoch, checksum });
             }
 
             let (blob, stripes) = match &mut order.task {
-                OrderTask::Rebuild { chunk, sources, .. } => (chunk.blob, std::slice::from_mut(sources)),
+                OrderTask::Rebuild { chunk, sources, .. } => {
+                    (chunk.blob, std::slice::from_mut(sources))
+                }
                 OrderTask::Encode { chunk, stripes } => (chunk.blob, &mut stripes[..]),
                 OrderTask::Copy { .. } | OrderTask::Verify { .. } => continue,
             };
             for stripe in stripes {
-                let holders = stripe.shards.iter().flat_map(|shard| &shard.holders).map(|holder| holder.node);
-                let (holders, tokens) = issuer.readable(blob, BTreeSet::from_iter(holders), &reader);
+                let holders =
+                    stripe.shards.iter().flat_map(|shard| &shard.holders).map(|holder| holder.node);
+                let (holders, tokens) =
+                    issuer.readable(blob, BTreeSet::from_iter(holders), &reader);
                 stripe.tokens = holders.into_iter().map(|holder| holder.node).zip(tokens).collect();
             }
         }
@@ -390,7 +476,8 @@ impl WatcherArguments {
 
     /// Writes a storage node's reports, such as new or damaged replicas, to the Raft log.
     ///
-    /// Returns the number of reports. The heartbeat reply acknowledges that many, so that the node does not resend them.
+    /// Returns the number of reports. The heartbeat reply acknowledges that many, so that the node
+    /// does not resend them.
     async fn record(
         &self,
         reporter: NodeId,
@@ -410,7 +497,8 @@ impl WatcherArguments {
                 Report::Receipt { receipt, proof } => receipts.push((receipt, proof)),
                 // If this message is lost, the scheduler repeats the order.
                 Report::Encoded { group, checksums } => {
-                    let _ = self.repair.slot.cast(RepairMessage::Encoded(reporter, group, checksums));
+                    let _ =
+                        self.repair.slot.cast(RepairMessage::Encoded(reporter, group, checksums));
                 }
                 Report::Damaged { chunk, epoch } => {
                     receipts.push((Receipt::of_damage(chunk, epoch), CopyProof::default()));
@@ -420,20 +508,24 @@ impl WatcherArguments {
 
         // A written chunk needs a log entry only if it is not in the metadata yet.
         if !writes.is_empty() {
-            let unrecorded_writes = self.raft.read_local(move |view| meta::unrecorded_chunks(view, writes)).await?;
+            let unrecorded_writes =
+                self.raft.read_local(move |view| meta::unrecorded_chunks(view, writes)).await?;
             copies.splice(..0, unrecorded_writes);
         }
         if copies.is_empty() && receipts.is_empty() {
             return Ok(report_count);
         }
 
-        let (copies, receipts) = self.raft.read_local(move |view| confirm(view, reporter, copies, receipts)).await?;
+        let (copies, receipts) =
+            self.raft.read_local(move |view| confirm(view, reporter, copies, receipts)).await?;
         if !copies.is_empty() {
             self.raft.write(RecordCopies { reporter, incarnation, reports: copies }).await?;
         }
         if !receipts.is_empty() {
             let receipts = self.repair.judge(receipts, deadline).await?;
-            self.raft.write(RecordReceipts { reporter, incarnation, receipts: receipts.clone() }).await?;
+            self.raft
+                .write(RecordReceipts { reporter, incarnation, receipts: receipts.clone() })
+                .await?;
             self.repair.recorded(reporter, receipts);
         }
 
@@ -449,5 +541,8 @@ fn confirm(
     receipts: Vec<(Receipt, CopyProof)>,
 ) -> Result<(Vec<LateReport>, Vec<Receipt>), StateError> {
     let nodes = view.storage_nodes();
-    Ok((meta::confirmed_copies(view, nodes, copies)?, meta::confirmed_receipts(view, nodes, reporter, receipts)?))
+    Ok((
+        meta::confirmed_copies(view, nodes, copies)?,
+        meta::confirmed_receipts(view, nodes, reporter, receipts)?,
+    ))
 }

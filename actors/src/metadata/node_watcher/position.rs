@@ -1,6 +1,7 @@
 //! Detects outdated metadata by exchanging positions with storage nodes.
 //!
-//! The leader gives each node a signed position in the metadata's history. If a node later shows a position that the leader lacks, the leader's metadata is an old copy.
+//! The leader gives each node a signed position in the metadata's history. If a node later shows a
+//! position that the leader lacks, the leader's metadata is an old copy.
 
 use super::WatcherArguments;
 use dfs_core::id::{NodeId, NodeName};
@@ -12,7 +13,8 @@ impl WatcherArguments {
     /// Checks that this leader's history includes the position that `node` reports.
     ///
     /// # Errors
-    /// [`Refusal::RecoveryNeeded`] if this or another storage node has proved that the metadata is an old copy.
+    /// [`Refusal::RecoveryNeeded`] if this or another storage node has proved that the metadata is
+    /// an old copy.
     pub(super) async fn check_position(
         &self,
         node: NodeId,
@@ -34,7 +36,8 @@ impl WatcherArguments {
 
     /// Returns the leader's committed position, signed for a storage node to keep.
     pub(super) async fn position(&self) -> Result<SignedPosition, Refusal> {
-        // Commit an entry in this leadership first, so that no copy of the metadata from before the election contains the position.
+        // Commit an entry in this leadership first, so that no copy of the metadata from before the
+        // election contains the position.
         if self.raft.history().position.leadership != self.raft.leadership_id() {
             self.raft.write(Tick).await?;
         }

@@ -18,7 +18,9 @@ impl WatcherArguments {
     ///
     /// The refusal makes the node exit, so a linearizable read confirms the removal first.
     pub(super) async fn check_not_removed(&self, node: NodeId) -> Result<(), Refusal> {
-        let is_removed = |record: Option<&NodeRecord>| record.is_some_and(|record| record.mode == NodeMode::Removed);
+        let is_removed = |record: Option<&NodeRecord>| {
+            record.is_some_and(|record| record.mode == NodeMode::Removed)
+        };
         if is_removed(self.raft.storage_nodes().get(node))
             && is_removed(self.raft.look_up(move |view| meta::node(view, node)).await?.as_ref())
         {
@@ -28,7 +30,10 @@ impl WatcherArguments {
     }
 
     /// Returns a signed page of the revocation list, for a storage node to keep.
-    pub(super) async fn sign_revocations(&self, inbound: &InboundRequest) -> Result<SignedRevocations, Refusal> {
+    pub(super) async fn sign_revocations(
+        &self,
+        inbound: &InboundRequest,
+    ) -> Result<SignedRevocations, Refusal> {
         let FetchRevocations { first } = inbound.decode()?;
         self.raft.check_history()?;
 
@@ -40,17 +45,22 @@ impl WatcherArguments {
     /// Restores missing revocations from a page that a storage node sends back.
     ///
     /// The page must have a metadata node's signature.
-    pub(super) async fn take_revocations(&self, node: NodeId, inbound: &InboundRequest) -> Result<(), Refusal> {
+    pub(super) async fn take_revocations(
+        &self,
+        node: NodeId,
+        inbound: &InboundRequest,
+    ) -> Result<(), Refusal> {
         let ReturnRevocations(SignedRevocations { entries, signature }) = inbound.decode()?;
         if entries.len() > REVOCATIONS_PAGE_MAX {
             return Err(Refusal::TooLarge);
         }
         self.raft.check_leadership()?;
-        self.check_signature(&SignedRevocations::message(self.cluster()?, &entries), &signature).await?;
+        self.check_signature(&SignedRevocations::message(self.cluster()?, &entries), &signature)
+            .await?;
 
         let read = self.raft.read(move |view| {
-            // Skip entries above the format level: the restored state may be from before an upgrade. The node keeps returning
-            // them until the upgrade is finalised again.
+            // Skip entries above the format level: the restored state may be from before an
+            // upgrade. The node keeps returning them until the upgrade is finalised again.
             let mut missing_entries = Vec::new();
             let level = meta::format_level(view)?;
             for entry in entries {
@@ -74,17 +84,32 @@ impl WatcherArguments {
 
     /// Checks that a metadata node signed a page of the revocation list.
     ///
-    /// The signer's certificate must still be valid. The one exception is a key that was revoked because it was lost and replaced.
-    async fn check_signature(&self, message: &[u8], signature: &CertifiedSignature) -> Result<(), Refusal> {
-        let signer = self.endpoint.credentials().signer(message, signature, self.endpoint.world().wall_clock.now());
-        let mut signer = signer.filter(|signer| signer.peer.role == Role::Metadata).ok_or(Refusal::NotPermitted)?;
+    /// The signer's certificate must still be valid. The one exception is a key that was revoked
+    /// because it was lost and replaced.
+    async fn check_signature(
+        &self,
+        message: &[u8],
+        signature: &CertifiedSignature,
+    ) -> Result<(), Refusal> {
+        let signer = self.endpoint.credentials().signer(
+            message,
+            signature,
+            self.endpoint.world().wall_clock.now(),
+        );
+        let mut signer = signer
+            .filter(|signer| signer.peer.role == Role::Metadata)
+            .ok_or(Refusal::NotPermitted)?;
 
-        // Ask the endpoint before the state machine, because the endpoint learns of a revocation later.
+        // Ask the endpoint before the state machine, because the endpoint learns of a revocation
+        // later.
         let key = signer.key;
         let validator = self.endpoint.validator();
         let mut result = validator.check_certificate(&signer);
-        if result.is_err() && self.raft.read(move |view| meta::is_replaced_signer(view, key)).await? {
-            // Repeat the check with this node's own key in place of the revoked one, so that all other conditions still apply.
+        if result.is_err()
+            && self.raft.read(move |view| meta::is_replaced_signer(view, key)).await?
+        {
+            // Repeat the check with this node's own key in place of the revoked one, so that all
+            // other conditions still apply.
             signer.key = self.endpoint.key_id();
             result = validator.check_certificate(&signer);
         }
@@ -93,7 +118,11 @@ impl WatcherArguments {
     }
 
     /// Records that a storage node has sent back its whole list, if the cluster is waiting for it.
-    pub(super) async fn take_report(&self, node: NodeId, inbound: &InboundRequest) -> Result<(), Refusal> {
+    pub(super) async fn take_report(
+        &self,
+        node: NodeId,
+        inbound: &InboundRequest,
+    ) -> Result<(), Refusal> {
         let ReportRevocations { incarnation, saved } = inbound.decode()?;
         let report = RecordListReport { node, incarnation, saved };
         if self.raft.look_up(move |view| report.is_awaited(view)).await? {

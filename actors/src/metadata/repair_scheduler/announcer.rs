@@ -51,7 +51,11 @@ impl Announcer {
             }
             (BalanceState::Balanced | BalanceState::Off, Some(before)) => {
                 self.rebalancing = None;
-                let balance = BalanceSummary { state, moves: moves - before.moves, bytes: bytes - before.bytes };
+                let balance = BalanceSummary {
+                    state,
+                    moves: moves - before.moves,
+                    bytes: bytes - before.bytes,
+                };
                 events.add(Decision::RebalanceEnded { balance });
             }
             _ => {}
@@ -64,17 +68,29 @@ impl Announcer {
             self.stuck.clear();
             if let Some(repair) = self.repair.take() {
                 let replicas = copies_made - repair.replicas_before;
-                events.add(Decision::RepairEnded { replicas, took: now.saturating_sub(repair.started_at) });
+                events.add(Decision::RepairEnded {
+                    replicas,
+                    took: now.saturating_sub(repair.started_at),
+                });
             }
             return;
         }
 
         // Chunks that wait for a host do not count as stuck, because that wait ends by itself.
-        let stuck_waits =
-            || summary.held_back.iter().filter(|(reason, _)| reason.is_stuck() && **reason != WaitReason::HostAway);
-        if self.repair.is_none() && (summary.copies_under_way > 0 || stuck_waits().next().is_some()) {
-            self.repair = Some(RunningRepair { started_at: now, replicas_before: self.last.copies_made });
-            events.add(Decision::RepairBegan { replicas: copies_missing, bytes: summary.bytes_missing });
+        let stuck_waits = || {
+            summary
+                .held_back
+                .iter()
+                .filter(|(reason, _)| reason.is_stuck() && **reason != WaitReason::HostAway)
+        };
+        if self.repair.is_none() && (summary.copies_under_way > 0 || stuck_waits().next().is_some())
+        {
+            self.repair =
+                Some(RunningRepair { started_at: now, replicas_before: self.last.copies_made });
+            events.add(Decision::RepairBegan {
+                replicas: copies_missing,
+                bytes: summary.bytes_missing,
+            });
         }
 
         for (reason, chunks) in stuck_waits() {

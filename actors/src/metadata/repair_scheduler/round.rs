@@ -77,7 +77,11 @@ impl RepairRound {
         let group_ids = due.clone();
         let scan = page.clone();
         // Ignore the error: a failed read stops the Raft engine, and the `RaftActor` reports that.
-        let found = arguments.raft.read_local(move |view| read(view, group_ids, scan, background)).await.ok();
+        let found = arguments
+            .raft
+            .read_local(move |view| read(view, group_ids, scan, background))
+            .await
+            .ok();
         RepairRound { mark, due, page, found }
     }
 }
@@ -111,7 +115,14 @@ fn read(
     group_ids.sort_unstable();
     group_ids.dedup();
 
-    Ok(FoundGroups { groups: meta::group_facts(view, &group_ids)?, next, unindexed, movable, convertible, coding })
+    Ok(FoundGroups {
+        groups: meta::group_facts(view, &group_ids)?,
+        next,
+        unindexed,
+        movable,
+        convertible,
+        coding,
+    })
 }
 
 fn read_page(view: &StateView, scan: &GroupScan) -> Result<ScannedPage, StateError> {

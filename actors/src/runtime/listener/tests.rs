@@ -12,8 +12,14 @@ async fn a_gate_that_closes_waits_for_what_is_inside_and_lets_nothing_more_in() 
 
     let (is_drained, ()) = tokio::join!(gate.close(soon()), async {
         tokio::task::yield_now().await;
-        assert!(matches!(gate.enter(Service::Chunks), Err(Refusal::Stopping)), "it is about to close");
-        assert!(gate.enter(Service::Node).unwrap().is_none(), "a node that stops still says what it is");
+        assert!(
+            matches!(gate.enter(Service::Chunks), Err(Refusal::Stopping)),
+            "it is about to close"
+        );
+        assert!(
+            gate.enter(Service::Node).unwrap().is_none(),
+            "a node that stops still says what it is"
+        );
         drop(permit);
     });
 

@@ -8,7 +8,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
-/// The pauses between attempts. An attempt fails, for example, while one of the chunks is still being written.
+/// The pauses between attempts. An attempt fails, for example, while one of the chunks is still
+/// being written.
 const BACKOFF: Backoff = Backoff::new(500, 60_000);
 
 /// Deletes the chunks of freed blobs in the background, one batch at a time.

@@ -8,7 +8,8 @@ use tokio::sync::watch;
 
 /// The newest metadata position that this node knows.
 ///
-/// The node sends it to the metadata leader. If the leader's history does not include this position, the leader is running on an old copy of the metadata.
+/// The node sends it to the metadata leader. If the leader's history does not include this
+/// position, the leader is running on an old copy of the metadata.
 pub struct KnownPosition {
     newest: watch::Sender<Option<SignedPosition>>,
     _saving: OwnedTask<()>,

@@ -1,6 +1,7 @@
 //! Probes whether this storage node can reach the peers that the leader assigns to it.
 //!
-//! Heartbeats cannot reveal that a node's port is blocked, because the node sends them over an outgoing connection.
+//! Heartbeats cannot reveal that a node's port is blocked, because the node sends them over an
+//! outgoing connection.
 
 use crate::storage::storage_node::{StorageNode, destination};
 use dfs_core::id::NodeId;
@@ -43,8 +44,10 @@ impl Probes {
         for peer in peers {
             self.0.entry(peer.node).or_insert_with(|| {
                 let failures = Arc::default();
-                let task =
-                    node.scope.spawn_permanent(TaskName::PeerProbe, probe(node.clone(), *peer, Arc::clone(&failures)));
+                let task = node.scope.spawn_permanent(
+                    TaskName::PeerProbe,
+                    probe(node.clone(), *peer, Arc::clone(&failures)),
+                );
                 Probe { peer: *peer, failures, _task: task }
             });
         }
@@ -52,7 +55,11 @@ impl Probes {
 
     /// Returns the nodes that do not respond.
     pub fn unreached(&self) -> Vec<NodeId> {
-        self.0.values().filter(|probe| *probe.failures.lock() >= FAILURES_MIN).map(|probe| probe.peer.node).collect()
+        self.0
+            .values()
+            .filter(|probe| *probe.failures.lock() >= FAILURES_MIN)
+            .map(|probe| probe.peer.node)
+            .collect()
     }
 }
 
@@ -63,7 +70,12 @@ async fn probe(node: StorageNode, peer: NodeAddress, failures: Arc<Mutex<u32>>) 
 
         let reply = node
             .peers
-            .call(&destination(peer), ConnectionClass::Bulk, &DescribeNode {}, Instant::now() + INTERVAL)
+            .call(
+                &destination(peer),
+                ConnectionClass::Bulk,
+                &DescribeNode {},
+                Instant::now() + INTERVAL,
+            )
             .await;
 
         // A refusal also proves that the peer is reachable.

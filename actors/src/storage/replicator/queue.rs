@@ -3,19 +3,24 @@
 //! Copies start in this order:
 //!
 //! 1. Urgent orders of the metadata leader, for chunks that have only one replica left.
-//! 2. The leader's other orders, oldest first, because the leader sends the most important ones first.
-//! 3. Replicas that uploads did not wait for. The next one goes to the target with the fewest copies in progress.
+//! 2. The leader's other orders, oldest first, because the leader sends the most important ones
+//!    first.
+//! 3. Replicas that uploads did not wait for. The next one goes to the target with the fewest
+//!    copies in progress.
 //!
-//! While clients use the node, the second class is *throttled*: its copies start after a pause. The other classes keep running.
+//! While clients use the node, the second class is *throttled*: its copies start after a pause. The
+//! other classes keep running.
 //!
-//! A failing target does not delay other targets. It gets one copy at a time, with growing pauses, until a copy succeeds.
-//! After `ORDERED_TRIES_MAX` consecutive failures, the queue abandons the leader's orders for this target, so
-//! that the leader can choose another one. A copy that has not started by its deadline is dropped, and the leader
-//! orders it again later.
+//! A failing target does not delay other targets. It gets one copy at a time, with growing pauses,
+//! until a copy succeeds. After `ORDERED_TRIES_MAX` consecutive failures, the queue abandons the
+//! leader's orders for this target, so that the leader can choose another one. A copy that has not
+//! started by its deadline is dropped, and the leader orders it again later.
 
 use dfs_core::checksum::Digest;
 use dfs_core::id::{ChunkId, Epoch, NodeId};
-use dfs_core::limit::{COPIES_AT_ONCE_MAX, COPIES_QUEUED_MAX, ORDER_WITHIN_MS, ORDERS_PER_HEARTBEAT_MAX};
+use dfs_core::limit::{
+    COPIES_AT_ONCE_MAX, COPIES_QUEUED_MAX, ORDER_WITHIN_MS, ORDERS_PER_HEARTBEAT_MAX,
+};
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::CopyPermit;
 use dfs_core::wire::membership::{CopyOrder, OrderMark, StripeSources};
@@ -127,7 +132,12 @@ impl QueuedCopy {
     /// Returns the key that identifies this copy in the queue.
     #[must_use]
     pub fn key(&self) -> CopyKey {
-        CopyKey { chunk: self.chunk, epoch: self.epoch, target: self.target_node(), is_ordered: self.is_ordered() }
+        CopyKey {
+            chunk: self.chunk,
+            epoch: self.epoch,
+            target: self.target_node(),
+            is_ordered: self.is_ordered(),
+        }
     }
 
     fn target_node(&self) -> Option<NodeId> {
@@ -194,8 +204,13 @@ impl TargetQueue {
     fn next_index(&self, is_throttled: bool) -> Option<usize> {
         let top_priority = self.waiting.front()?.copy.priority();
 
-        // While throttled, skip the non-urgent orders. The copies for uploads come right after them.
-        let index = if top_priority == Priority::Ordered && is_throttled { self.waiting_orders() } else { 0 };
+        // While throttled, skip the non-urgent orders. The copies for uploads come right after
+        // them.
+        let index = if top_priority == Priority::Ordered && is_throttled {
+            self.waiting_orders()
+        } else {
+            0
+        };
         if index < self.waiting.len() { Some(index) } else { None }
     }
 
@@ -212,7 +227,8 @@ impl TargetQueue {
 
     /// Ranks the copy at `index` against the next copies of other targets.
     ///
-    /// Among orders of equal priority, the oldest wins. Among copies for uploads, the least busy target wins.
+    /// Among orders of equal priority, the oldest wins. Among copies for uploads, the least busy
+    /// target wins.
     fn rank(&self, index: usize) -> Rank {
         let WaitingCopy { queued_at, copy } = &self.waiting[index];
         if copy.is_ordered() {
@@ -232,7 +248,8 @@ impl CopyQueue {
 
     /// Adds a copy, unless the queue already contains it. Returns false if the queue is full.
     ///
-    /// Part of the queue's capacity is reserved for the leader's orders. Copies for uploads cannot use it.
+    /// Part of the queue's capacity is reserved for the leader's orders. Copies for uploads cannot
+    /// use it.
     pub fn add(&mut self, copy: QueuedCopy) -> bool {
         if self.keys.contains(&copy.key()) {
             return true;
@@ -249,7 +266,8 @@ impl CopyQueue {
         let target = self.targets.entry(copy.target_node()).or_default();
         target.address = copy.target;
         if copy.is_ordered() {
-            // The leader only orders copies to nodes that send heartbeats, so the target can be tried again at once.
+            // The leader only orders copies to nodes that send heartbeats, so the target can be
+            // tried again at once.
             target.failures = 0;
             target.due = None;
         }
@@ -261,13 +279,15 @@ impl CopyQueue {
 
     /// Removes and returns the next copy to start.
     ///
-    /// Returns `None` if too many copies are running, or if no waiting copy may start now. When the copy ends, the caller must call [`CopyQueue::finish`] or [`CopyQueue::retry`].
+    /// Returns `None` if too many copies are running, or if no waiting copy may start now. When the
+    /// copy ends, the caller must call [`CopyQueue::finish`] or [`CopyQueue::retry`].
     pub fn start_next(&mut self, now: Instant) -> Option<QueuedCopy> {
         let is_throttled = self.throttled_until.is_some_and(|until| now < until);
 
         while self.running < COPIES_AT_ONCE_MAX {
             let ready_targets = self.targets.values_mut().filter(|target| target.is_ready(now));
-            let candidates = ready_targets.filter_map(|target| Some((target.next_index(is_throttled)?, target)));
+            let candidates =
+                ready_targets.filter_map(|target| Some((target.next_index(is_throttled)?, target)));
             let (index, target) = candidates.min_by_key(|(index, target)| target.rank(*index))?;
 
             let mut copy = target.waiting.remove(index)?.copy;
@@ -303,7 +323,8 @@ impl CopyQueue {
 
     /// Delays non-urgent orders by `pause`, in addition to any pause that is in effect.
     ///
-    /// The pause is shortened if many orders wait or a deadline is near, so that all orders start in time.
+    /// The pause is shortened if many orders wait or a deadline is near, so that all orders start
+    /// in time.
     pub fn throttle(&mut self, now: Instant, pause: Duration) {
         // All pauses together may use up half of the time until the nearest deadline.
         let mut budget = THROTTLE_MAX;
@@ -341,17 +362,25 @@ impl CopyQueue {
 
     /// Puts a failed copy back into the queue, and pauses copies to the same target.
     ///
-    /// `pause` maps the number of consecutive failures to the length of the pause. After too many failures, the leader's orders for this target are abandoned and returned.
-    pub fn retry(&mut self, copy: QueuedCopy, now: Instant, pause: impl FnOnce(u32) -> Duration) -> Vec<QueuedCopy> {
+    /// `pause` maps the number of consecutive failures to the length of the pause. After too many
+    /// failures, the leader's orders for this target are abandoned and returned.
+    pub fn retry(
+        &mut self,
+        copy: QueuedCopy,
+        now: Instant,
+        pause: impl FnOnce(u32) -> Duration,
+    ) -> Vec<QueuedCopy> {
         let Some(target) = self.targets.get_mut(&copy.target_node()) else { return Vec::new() };
         target.running -= 1;
         self.running -= 1;
 
-        // Queue the copy behind the others, because the chunk rather than the target may have caused the failure.
+        // Queue the copy behind the others, because the chunk rather than the target may have
+        // caused the failure.
         self.clock += 1;
         target.insert(self.clock, copy);
 
-        // Copies that ran at the same time usually fail for the same reason, so they count as one failure.
+        // Copies that ran at the same time usually fail for the same reason, so they count as one
+        // failure.
         if target.due.is_none_or(|due| due <= now) {
             target.failures += 1;
             target.due = Some(now + pause(target.failures));

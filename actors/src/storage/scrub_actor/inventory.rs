@@ -1,17 +1,21 @@
 //! The inventory: compares the chunks on a node's disk with the replicas in the metadata.
 //!
 //! - Chunks that no file can use are deleted.
-//! - Surplus replicas are deleted if the leader permits it. Writes of these chunks are blocked from the request until the deletion,
-//!   so that the node never confirms a new replica and then deletes it.
+//! - Surplus replicas are deleted if the leader permits it. Writes of these chunks are blocked from
+//!   the request until the deletion, so that the node never confirms a new replica and then deletes
+//!   it.
 //! - Replicas that the metadata does not count are read back and reported.
 //! - Missing replicas are reported.
 
 use super::{ScrubArguments, UnknownChunks};
 use crate::storage::transfer::read_back::read_from_disk;
 use dfs_core::id::Incarnation;
-use dfs_core::limit::{DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, LEADER_ATTEMPT_MS, REPORTS_PER_HEARTBEAT_MAX};
+use dfs_core::limit::{
+    DROPPED_COPIES_MAX, INVENTORY_PAGE_MAX, LEADER_ATTEMPT_MS, REPORTS_PER_HEARTBEAT_MAX,
+};
 use dfs_core::wire::membership::{
-    CheckInventory, CopyOrder, CopyReason, DropCopies, InventoryRecord, OrderMark, OrderOutcome, Receipt, Report,
+    CheckInventory, CopyOrder, CopyReason, DropCopies, InventoryRecord, OrderMark, OrderOutcome,
+    Receipt, Report,
 };
 use dfs_engine::chunk_store::{ClaimedRecords, RecordKey, StoreError, StoredChunk};
 use dfs_transport::exchange::CallError;
@@ -87,7 +91,8 @@ struct Inventory<'a> {
 impl ScrubArguments {
     /// Takes an inventory shortly after the node starts, and then daily.
     ///
-    /// If an inventory reported differences, the next one runs sooner, because the reports may make some replicas surplus.
+    /// If an inventory reported differences, the next one runs sooner, because the reports may make
+    /// some replicas surplus.
     pub(super) async fn take_inventories(self) -> Infallible {
         let mut pause = FIRST_INVENTORY;
 
@@ -97,7 +102,9 @@ impl ScrubArguments {
             pause = match self.take_inventory().await {
                 Ok(RemainingWork::Nothing) => INVENTORY_INTERVAL,
                 Ok(RemainingWork::ReadBacks) => READ_BACK_PAUSE,
-                Ok(RemainingWork::Recheck) => (2 * pause).clamp(FIRST_INVENTORY, INVENTORY_INTERVAL),
+                Ok(RemainingWork::Recheck) => {
+                    (2 * pause).clamp(FIRST_INVENTORY, INVENTORY_INTERVAL)
+                }
                 Err(error) => {
                     tracing::debug!(%error, "the inventory was not completed; trying again later");
                     FIRST_INVENTORY
@@ -108,7 +115,8 @@ impl ScrubArguments {
 
     /// Deletes the replicas that the leader lists as surplus, until the next inventory is `due`.
     ///
-    /// This must not run during an inventory, which could verify such a replica and make the metadata count it again.
+    /// This must not run during an inventory, which could verify such a replica and make the
+    /// metadata count it again.
     async fn delete_surplus_until(&self, mut due: Instant) {
         let mut surplus_lists = self.handle.surplus.subscribe();
         let mut cached_inventory = None;
@@ -121,7 +129,8 @@ impl ScrubArguments {
                 _ = surplus_lists.changed() => {}
             }
 
-            let keys: Vec<RecordKey> = surplus_lists.borrow_and_update().iter().map(to_store_key).collect();
+            let keys: Vec<RecordKey> =
+                surplus_lists.borrow_and_update().iter().map(to_store_key).collect();
             if cached_inventory.is_none() {
                 cached_inventory = self.new_inventory().ok();
             }
@@ -130,7 +139,8 @@ impl ScrubArguments {
             for batch in keys.chunks(DROPPED_COPIES_MAX) {
                 if let Err(error) = inventory.drop_copies(batch.to_vec()).await {
                     tracing::debug!(%error, "surplus copies were not deleted");
-                    // Bring the next inventory forward. If the metadata already dropped these replicas, nothing else will find them.
+                    // Bring the next inventory forward. If the metadata already dropped these
+                    // replicas, nothing else will find them.
                     due = due.min(Instant::now() + FIRST_INVENTORY);
                     cached_inventory = None;
                     break;
@@ -141,7 +151,11 @@ impl ScrubArguments {
 
     /// Creates a client for requests to the metadata leader.
     pub(super) fn leader(&self) -> MetadataLeader {
-        MetadataLeader::new(self.endpoint.clone(), self.seeds.clone(), Patience::only(LEADER_ATTEMPT))
+        MetadataLeader::new(
+            self.endpoint.clone(),
+            self.seeds.clone(),
+            Patience::only(LEADER_ATTEMPT),
+        )
     }
 
     /// Prepares an inventory. Fails if the node has not registered yet.
@@ -177,11 +191,15 @@ impl ScrubArguments {
             );
         }
         if unknown.chunks > 0 {
-            tracing::warn!(chunks = unknown.chunks, "kept chunks of an earlier history of the metadata");
+            tracing::warn!(
+                chunks = unknown.chunks,
+                "kept chunks of an earlier history of the metadata"
+            );
         }
         *self.handle.unknown.lock() = unknown;
 
-        let is_done = kept == 0 && missing == 0 && !inventory.is_partial && inventory.unverified.is_empty();
+        let is_done =
+            kept == 0 && missing == 0 && !inventory.is_partial && inventory.unverified.is_empty();
         let remaining_work = if is_done {
             RemainingWork::Nothing
         } else if inventory.unverified.len() == READ_BACK_MAX {
@@ -203,12 +221,14 @@ impl Inventory<'_> {
 
         loop {
             let chunks = store.list(after, INVENTORY_PAGE_MAX).await?;
-            // Report before the next `await`. Repair could replace a lost replica meanwhile, which would make the report wrong.
+            // Report before the next `await`. Repair could replace a lost replica meanwhile, which
+            // would make the report wrong.
             self.report_damaged(&chunks);
 
             let is_last = chunks.len() < INVENTORY_PAGE_MAX;
             let records = chunks.iter().map(|chunk| to_inventory_record(&chunk.key)).collect();
-            let request = CheckInventory { after: after.as_ref().map(to_inventory_record), records, is_last };
+            let request =
+                CheckInventory { after: after.as_ref().map(to_inventory_record), records, is_last };
             let reply = self.leader.call(&request, |_| REQUEST_WITHIN).await?;
             self.drops = reply.drops;
             self.is_partial |= reply.is_partial;
@@ -224,10 +244,12 @@ impl Inventory<'_> {
             }
 
             let free_slots = READ_BACK_MAX - self.unverified.len();
-            let unverified_chunks = chunks_at(&reply.unverified).into_iter().filter(|chunk| !chunk.is_lost);
+            let unverified_chunks =
+                chunks_at(&reply.unverified).into_iter().filter(|chunk| !chunk.is_lost);
             self.unverified.extend(unverified_chunks.take(free_slots));
 
-            let garbage: Vec<RecordKey> = chunks_at(&reply.garbage).iter().map(|chunk| chunk.key).collect();
+            let garbage: Vec<RecordKey> =
+                chunks_at(&reply.garbage).iter().map(|chunk| chunk.key).collect();
             if !garbage.is_empty() {
                 self.deleted += store.delete_records(garbage).await?.chunks;
             }
@@ -248,11 +270,13 @@ impl Inventory<'_> {
 
     /// Asks the leader to drop these surplus replicas, and deletes the ones that it drops.
     async fn drop_copies(&mut self, keys: Vec<RecordKey>) -> Result<(), InventoryError> {
-        // Report lost replicas as missing first. They cannot be deleted, so the leader would otherwise keep listing them as surplus until the next inventory.
+        // Report lost replicas as missing first. They cannot be deleted, so the leader would
+        // otherwise keep listing them as surplus until the next inventory.
         let candidates: Vec<InventoryRecord> = keys.iter().map(to_inventory_record).collect();
         self.report_missing(&candidates).await?;
 
-        // Claim the replicas before asking, so that no write can confirm one that is about to be deleted.
+        // Claim the replicas before asking, so that no write can confirm one that is about to be
+        // deleted.
         let store = &self.arguments.node.store;
         let mut claim: ClaimedRecords = store.claim(keys).await?;
         let records: Vec<InventoryRecord> = claim.keys().map(to_inventory_record).collect();
@@ -279,7 +303,8 @@ impl Inventory<'_> {
 
     /// Reports the lost and the damaged replicas among `chunks`.
     ///
-    /// Damage is reported again here, because the metadata may not have known the replica at the time of the first report.
+    /// Damage is reported again here, because the metadata may not have known the replica at the
+    /// time of the first report.
     fn report_damaged(&mut self, chunks: &[StoredChunk]) {
         let node = &self.arguments.node;
         for &StoredChunk { key: RecordKey { chunk, epoch }, is_lost, .. } in chunks {
@@ -294,7 +319,8 @@ impl Inventory<'_> {
 
     /// Reports all replicas that are missing from the key range of `request`.
     ///
-    /// `missing` comes from the leader's first reply. A reply holds at most one page, so this fetches any further pages.
+    /// `missing` comes from the leader's first reply. A reply holds at most one page, so this
+    /// fetches any further pages.
     async fn report_all_missing(
         &mut self,
         mut request: CheckInventory,
@@ -349,7 +375,8 @@ impl Inventory<'_> {
             if let Ok(read_back) = read_from_disk(node, replica.key, None, RETRY_PAUSE).await {
                 let RecordKey { chunk, epoch } = replica.key;
                 let outcome = OrderOutcome::Done { read_back };
-                let receipt = Receipt { mark: OrderMark::NONE, chunk, epoch, copy: Some(copy), outcome };
+                let receipt =
+                    Receipt { mark: OrderMark::NONE, chunk, epoch, copy: Some(copy), outcome };
                 node.reports.add(receipt.into());
             }
 

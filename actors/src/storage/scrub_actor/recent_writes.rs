@@ -37,16 +37,27 @@ impl ScrubArguments {
     }
 
     /// Asks the leader about one page of recent writes, and deletes the leftovers.
-    async fn check_writes(&self, leader: &MetadataLeader, records: &[InventoryRecord]) -> Result<(), InventoryError> {
+    async fn check_writes(
+        &self,
+        leader: &MetadataLeader,
+        records: &[InventoryRecord],
+    ) -> Result<(), InventoryError> {
         self.endpoint.incarnation().ok_or(InventoryError::NotRegistered)?;
-        let request = CheckWrites { records: records.to_vec(), deleted_before: self.node.store.freed().await? };
+        let request = CheckWrites {
+            records: records.to_vec(),
+            deleted_before: self.node.store.freed().await?,
+        };
         let reply = leader.call(&request, |_| REQUEST_WITHIN).await?;
 
         // The reply refers to records by their index in the request.
-        let left_over: Vec<_> =
-            reply.left_over.iter().filter_map(|index| records.get(*index as usize).map(to_store_key)).collect();
+        let left_over: Vec<_> = reply
+            .left_over
+            .iter()
+            .filter_map(|index| records.get(*index as usize).map(to_store_key))
+            .collect();
         if !left_over.is_empty()
-            && let DeletionCounts { chunks: chunks @ 1.., bytes } = self.node.store.delete_records(left_over).await?
+            && let DeletionCounts { chunks: chunks @ 1.., bytes } =
+                self.node.store.delete_records(left_over).await?
         {
             tracing::info!(chunks, bytes, "deleted chunks that uploads have left over");
         }

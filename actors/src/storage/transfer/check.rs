@@ -23,9 +23,14 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Waits for `permit` first, and holds it until the replicas are checked.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
     let authorized_request = inbound.decode::<CheckCopies>().and_then(|request| {
-        let permission = Permission::Read { client: &inbound.peer.client_name(), blob: request.blob };
+        let permission =
+            Permission::Read { client: &inbound.peer.client_name(), blob: request.blob };
         node.check_token(&permission, Some(&request.token))?;
-        if request.copies.len() > CHUNKS_PER_GROUP as usize { Err(Refusal::TooLarge) } else { Ok(request) }
+        if request.copies.len() > CHUNKS_PER_GROUP as usize {
+            Err(Refusal::TooLarge)
+        } else {
+            Ok(request)
+        }
     });
 
     let deadline = inbound.deadline;
@@ -61,8 +66,11 @@ async fn check(node: &StorageNode, request: &CheckCopies) -> Result<Vec<CopyStat
             }
             Err(Refusal::ChunkDamaged) => CopyState::Damaged,
             Err(Refusal::ChunkUnreadable) => CopyState::Unreadable,
-            // A replica that was found damaged at startup is not in the index, so it only looks missing.
-            Err(Refusal::ChunkMissing) if node.store.is_damaged(key.chunk, key.epoch) => CopyState::Damaged,
+            // A replica that was found damaged at startup is not in the index, so it only looks
+            // missing.
+            Err(Refusal::ChunkMissing) if node.store.is_damaged(key.chunk, key.epoch) => {
+                CopyState::Damaged
+            }
             Err(Refusal::ChunkMissing) => {
                 report_missing(node, key);
                 CopyState::Missing
@@ -78,7 +86,8 @@ async fn check(node: &StorageNode, request: &CheckCopies) -> Result<Vec<CopyStat
 /// Reports a missing replica. The leader ignores the report if it does not list the replica.
 fn report_missing(node: &StorageNode, key: RecordKey) {
     let RecordKey { chunk, epoch } = key;
-    // Report only while the queue is short. A client could ask about chunks that never existed, and crowd out other reports.
+    // Report only while the queue is short. A client could ask about chunks that never existed, and
+    // crowd out other reports.
     if node.reports.len() < REPORTS_PER_HEARTBEAT_MAX {
         tracing::warn!(%chunk, %epoch, "this node does not have a copy that it should have");
         node.reports.add(Receipt::of_missing(chunk, epoch).into());

@@ -1,8 +1,9 @@
 //! Copies a stored chunk to another node, for repair or to complete an upload's replication.
 //!
-//! This node checks the CRC of every block that it reads, and the target checks every block that it receives. For
-//! repair, both nodes also compare the checksum of the whole chunk with the one in the cluster's metadata, even if the
-//! target already has the chunk. The target then reads the stored chunk back from disk.
+//! This node checks the CRC of every block that it reads, and the target checks every block that it
+//! receives. For repair, both nodes also compare the checksum of the whole chunk with the one in
+//! the cluster's metadata, even if the target already has the chunk. The target then reads the
+//! stored chunk back from disk.
 
 use super::read_back::read_back;
 use super::rebuild::ComputedChunk;
@@ -22,7 +23,8 @@ use tokio::time::{Instant, sleep};
 
 /// The pause before a retry after the connection was rerouted.
 ///
-/// The target needs this time to abandon the interrupted write. Until then, it would refuse the same chunk.
+/// The target needs this time to abandon the interrupted write. Until then, it would refuse the
+/// same chunk.
 const REROUTE_WAIT: Duration = Duration::from_millis(100);
 
 /// A local chunk to copy to another storage node.
@@ -36,7 +38,8 @@ pub struct CopyJob {
     pub target: NodeAddress,
     /// Authorizes the write on the target.
     ///
-    /// For repair, it contains the chunk's checksum from the metadata, and both nodes verify their whole replicas against it.
+    /// For repair, it contains the chunk's checksum from the metadata, and both nodes verify their
+    /// whole replicas against it.
     pub permit: CopyPermit,
 }
 
@@ -59,7 +62,9 @@ pub enum CopyError {
 
 /// Copies a chunk from this node to another one.
 ///
-/// Returns the target's confirmation once the chunk is durable there. If a client waits for the copy, pass its connection as `waiting_client`: the copy's progress then counts as progress on that connection.
+/// Returns the target's confirmation once the chunk is durable there. If a client waits for the
+/// copy, pass its connection as `waiting_client`: the copy's progress then counts as progress on
+/// that connection.
 pub async fn copy_to(
     node: &StorageNode,
     job: CopyJob,
@@ -103,18 +108,23 @@ async fn copy_once(
     }
 
     let confirmation: ReplicaWritten = match already_held(&mut receive).await? {
-        // The target already has the chunk, so nothing is sent. For repair, still verify the local replica, because the leader needs to know that both are intact.
+        // The target already has the chunk, so nothing is sent. For repair, still verify the local
+        // replica, because the leader needs to know that both are intact.
         Some(target_checksum) if target_checksum == checksum => {
             if let Some(expected_checksum) = expected_checksum {
-                on_disk(node, read_back(node, chunk, epoch, expected_checksum)).await.map_err(CopyError::Source)?;
+                on_disk(node, read_back(node, chunk, epoch, expected_checksum))
+                    .await
+                    .map_err(CopyError::Source)?;
             }
             receive.receive_message().await?
         }
         Some(_) => return Err(CopyError::Conflict),
         None => {
-            let is_broken = |error: &CopyError| matches!(error, CopyError::Target(CallError::Broken));
+            let is_broken =
+                |error: &CopyError| matches!(error, CopyError::Target(CallError::Broken));
             let sending = send_chunk(node, &request, &reader, &mut send);
-            let confirmation = send_and_listen(sending, is_broken, receive.receive_message()).await?;
+            let confirmation =
+                send_and_listen(sending, is_broken, receive.receive_message()).await?;
             if matches!(request.permit, CopyPermit::Order { .. }) {
                 node.traffic.lock().repairs.record(sums.length, start.elapsed());
             }
@@ -149,20 +159,29 @@ pub async fn send_computed(
                 }
                 send.send_message(&WriteTrailer { sums: sums.clone() }).await
             };
-            let confirmation =
-                send_and_listen(sending, |error| matches!(error, CallError::Broken), receive.receive_message()).await?;
+            let confirmation = send_and_listen(
+                sending,
+                |error| matches!(error, CallError::Broken),
+                receive.receive_message(),
+            )
+            .await?;
             node.traffic.lock().repairs.record(sums.length, start.elapsed());
             confirmation
         }
     };
 
     send.finish()?;
-    if confirmation.checksum == sums.checksum() { Ok(confirmation) } else { Err(CopyError::Conflict) }
+    if confirmation.checksum == sums.checksum() {
+        Ok(confirmation)
+    } else {
+        Err(CopyError::Conflict)
+    }
 }
 
 /// Sends the bytes of a chunk, followed by its checksums.
 ///
-/// For repair, it also hashes the bytes. If they are damaged, it withholds the checksums, so the target does not store the chunk.
+/// For repair, it also hashes the bytes. If they are damaged, it withholds the checksums, so the
+/// target does not store the chunk.
 async fn send_chunk(
     node: &StorageNode,
     request: &WriteReplica,
@@ -176,7 +195,8 @@ async fn send_chunk(
 
     let mut offset = 0;
     while offset < sums.length {
-        let payload = on_disk(node, reader.read(offset, sums.length)).await.map_err(CopyError::Source)?;
+        let payload =
+            on_disk(node, reader.read(offset, sums.length)).await.map_err(CopyError::Source)?;
         offset += payload.len() as u32;
         if let Some(hasher) = &mut hasher {
             hasher.update(&payload);

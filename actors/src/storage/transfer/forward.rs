@@ -1,8 +1,9 @@
 //! Sends a chunk to one other storage node while the client is still uploading it.
 //!
-//! The first storage node (the primary) receives the chunk from the client. For each other replica, a task sends the
-//! data on. The primary puts the data into a buffer of [`FORWARD_BUFFER_BYTES`], so it does not wait for the network.
-//! Dropping a [`Forward`] resets the stream to the replica, so a replica never stores an incomplete chunk.
+//! The first storage node (the primary) receives the chunk from the client. For each other replica,
+//! a task sends the data on. The primary puts the data into a buffer of [`FORWARD_BUFFER_BYTES`],
+//! so it does not wait for the network. Dropping a [`Forward`] resets the stream to the replica, so
+//! a replica never stores an incomplete chunk.
 //!
 //! The task fails if the replica is silent. It relays the replica's progress reports to the client.
 
@@ -74,7 +75,8 @@ pub struct ForwardedChunk {
 impl Forward {
     /// Starts a task that sends a chunk to `replica`.
     ///
-    /// The task reports its progress to `events`, tagged with `index`, the replica's index in the client's request.
+    /// The task reports its progress to `events`, tagged with `index`, the replica's index in the
+    /// client's request.
     #[must_use]
     pub fn open(
         node: &StorageNode,
@@ -93,7 +95,15 @@ impl Forward {
                 send_eagerly(&sending_node, replica, &chunk, pieces).await
             } else {
                 let on_accept = || drop(events.send((index, ForwardEvent::Accepted)));
-                send_streaming(&sending_node, replica, &chunk, on_accept, pieces, &task_buffer_space).await
+                send_streaming(
+                    &sending_node,
+                    replica,
+                    &chunk,
+                    on_accept,
+                    pieces,
+                    &task_buffer_space,
+                )
+                .await
             };
 
             let event = match outcome {
@@ -106,7 +116,13 @@ impl Forward {
             task_buffer_space.close();
         });
 
-        Forward { node: replica.node, accepted: false, pieces: sender, buffer_space, task: task.owned() }
+        Forward {
+            node: replica.node,
+            accepted: false,
+            pieces: sender,
+            buffer_space,
+            task: task.owned(),
+        }
     }
 
     /// Adds data to the buffer. Waits while the buffer is full.
@@ -132,8 +148,11 @@ async fn offer(
     chunk: &ForwardedChunk,
 ) -> Result<(SendHalf, ReceiveHalf), CallError> {
     let limits = TransferLimits { silence: chunk.patience, stall: STALL };
-    let (send, mut receive) =
-        node.peers.open_transfer(&destination(replica), &chunk.request, limits, STALL).await?.into_split();
+    let (send, mut receive) = node
+        .peers
+        .open_transfer(&destination(replica), &chunk.request, limits, STALL)
+        .await?
+        .into_split();
     receive.share_progress_with(chunk.client.clone());
     Ok((send, receive))
 }
@@ -209,7 +228,10 @@ async fn send_streaming(
             drop(sending);
             receive.receive_message().await?
         }
-        None => send_and_listen(sending, |error| *error == CallError::Broken, receive.receive_message()).await?,
+        None => {
+            send_and_listen(sending, |error| *error == CallError::Broken, receive.receive_message())
+                .await?
+        }
     };
 
     if let Some(start) = latency_start {

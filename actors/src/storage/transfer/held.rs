@@ -1,6 +1,7 @@
 //! Lists the chunks that are durable on this node.
 //!
-//! A resumed upload needs this list, because the interrupted client may not have received all replies.
+//! A resumed upload needs this list, because the interrupted client may not have received all
+//! replies.
 
 use crate::storage::storage_node::StorageNode;
 use dfs_core::id::ChunkId;
@@ -20,10 +21,14 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
         return;
     };
 
-    let authorized_placement = inbound.decode::<HeldChunks>().and_then(|HeldChunks { placement }| {
-        node.check_token(&placement.permission(&inbound.peer.client_name()), placement.token(node.id))?;
-        Ok(placement)
-    });
+    let authorized_placement =
+        inbound.decode::<HeldChunks>().and_then(|HeldChunks { placement }| {
+            node.check_token(
+                &placement.permission(&inbound.peer.client_name()),
+                placement.token(node.id),
+            )?;
+            Ok(placement)
+        });
     let outcome = match authorized_placement {
         Ok(placement) => list_chunks(&node, &placement).await,
         Err(refusal) => Err(refusal),
@@ -36,12 +41,16 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
 }
 
 /// Lists the chunks that this node stores for a placement, with a proof for each.
-async fn list_chunks(node: &StorageNode, placement: &GroupPlacement) -> Result<HeldChunkList, Refusal> {
+async fn list_chunks(
+    node: &StorageNode,
+    placement: &GroupPlacement,
+) -> Result<HeldChunkList, Refusal> {
     let GroupPlacement { blob, group, epoch, .. } = *placement;
     let chunks = node.store.held(blob, group, epoch).await?;
 
-    let prove =
-        |chunk: &HeldChunk| node.prove(ChunkId { blob, index: chunk.index }, epoch, chunk.checksum, chunk.length);
+    let prove = |chunk: &HeldChunk| {
+        node.prove(ChunkId { blob, index: chunk.index }, epoch, chunk.checksum, chunk.length)
+    };
     let proofs: Vec<CopyProof> = chunks.iter().map(prove).collect();
     Ok(HeldChunkList { chunks, proofs })
 }

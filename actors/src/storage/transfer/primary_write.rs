@@ -1,19 +1,25 @@
 //! Stores a chunk that a client uploads, and forwards it to the other replicas as it arrives.
 //!
-//! This node is the primary: the first storage node of the chunk. It sends the data to all other replicas directly. In
-//! GFS, each node sends the data to the next one (Ghemawat et al. 2003, section 3.2).
+//! This node is the primary: the first storage node of the chunk. It sends the data to all other
+//! replicas directly. In GFS, each node sends the data to the next one (Ghemawat et al. 2003,
+//! section 3.2).
 //!
-//! 1. The client starts to send only after enough replicas are ready. A successful write needs a write quorum: W replicas,
-//!    including the primary's, in enough failure domains. So a write with too few nodes fails early.
-//! 2. Each piece of data is added to the checksum, to the buffer of each replica, and to the disk. A replica that makes
-//!    no progress for [`FORWARD_STALL_MS`] is dropped if a quorum is possible without it. Otherwise the primary waits
-//!    as long as data still flows. If the flow stops, the write fails, so that the client can choose other nodes.
-//! 3. The replicas receive the checksums only after the primary has compared its own with those of the client.
-//! 4. Once a quorum is safely on disk, the primary waits [`STRAGGLER_WAIT_MS`] for the others. The `ReplicatorActor`
-//!    creates the replicas that are still missing.
-//! 5. The next heartbeat reports the chunk, so that drains and repair find it before the client has reported it.
+//! 1. The client starts to send only after enough replicas are ready. A successful write needs a
+//!    write quorum: W replicas, including the primary's, in enough failure domains. So a write with
+//!    too few nodes fails early.
+//! 2. Each piece of data is added to the checksum, to the buffer of each replica, and to the disk.
+//!    A replica that makes no progress for [`FORWARD_STALL_MS`] is dropped if a quorum is possible
+//!    without it. Otherwise the primary waits as long as data still flows. If the flow stops, the
+//!    write fails, so that the client can choose other nodes.
+//! 3. The replicas receive the checksums only after the primary has compared its own with those of
+//!    the client.
+//! 4. Once a quorum is safely on disk, the primary waits [`STRAGGLER_WAIT_MS`] for the others. The
+//!    `ReplicatorActor` creates the replicas that are still missing.
+//! 5. The next heartbeat reports the chunk, so that drains and repair find it before the client has
+//!    reported it.
 //!
-//! A small chunk skips step 1. It arrives together with its request, and the primary forwards both together (an *eager* write).
+//! A small chunk skips step 1. It arrives together with its request, and the primary forwards both
+//! together (an *eager* write).
 //!
 //! While the client waits, it receives a keep-alive every
 //! [`STILL_WORKING_INTERVAL_MS`](dfs_core::limit::STILL_WORKING_INTERVAL_MS).
@@ -26,14 +32,15 @@ use bytes::Bytes;
 use dfs_core::checksum::{ChunkHasher, ChunkSums, Digest};
 use dfs_core::id::{ChunkId, Epoch, NodeId};
 use dfs_core::limit::{
-    DISK_PIECE_BYTES, EAGER_CHUNK_BYTES_MAX, FORWARD_STALL_MS, REPLICA_PATIENCE_MAX_MS, SMALL_FILE_BYTES_MAX,
-    STALLS_PER_SILENCE, STRAGGLER_WAIT_MS,
+    DISK_PIECE_BYTES, EAGER_CHUNK_BYTES_MAX, FORWARD_STALL_MS, REPLICA_PATIENCE_MAX_MS,
+    SMALL_FILE_BYTES_MAX, STALLS_PER_SILENCE, STRAGGLER_WAIT_MS,
 };
 use dfs_core::refusal::Refusal;
 use dfs_core::token::CopyProof;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{
-    ChunkWritten, CopyPermit, ReplicaWritten, WriteAnswer, WriteChunk, WriteReplica, WriteReply, WriteTrailer,
+    ChunkWritten, CopyPermit, ReplicaWritten, WriteAnswer, WriteChunk, WriteReplica, WriteReply,
+    WriteTrailer,
 };
 use dfs_core::wire::membership::{LateReport, Report};
 use dfs_core::wire::metadata::GroupPlacement;
@@ -51,11 +58,13 @@ use tokio::time::{Instant, timeout_at};
 
 /// Serves one [`WriteChunk`] request, with which a client uploads a chunk.
 ///
-/// Waits for `permit` first, and holds it until the transfer ends. Refuses the request if its deadline passes during that wait.
+/// Waits for `permit` first, and holds it until the transfer ends. Refuses the request if its
+/// deadline passes during that wait.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
     let start = Instant::now();
-    let authorized_request =
-        inbound.decode().and_then(|request| AcceptedWrite::new(&node, &inbound.peer.client_name(), request));
+    let authorized_request = inbound
+        .decode()
+        .and_then(|request| AcceptedWrite::new(&node, &inbound.peer.client_name(), request));
     let request = match authorized_request {
         Ok(request) => request,
         Err(refusal) => {
@@ -92,7 +101,8 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
             let proofs = confirmation.proofs.clone();
 
             if reply(send, confirmation).await.is_err() {
-                // The client disconnected, so report the replicas to the metadata leader on its behalf.
+                // The client disconnected, so report the replicas to the metadata leader on its
+                // behalf.
                 node.reports.add(Report::Copies { report, proofs });
             } else if !request.may_be_small_file() {
                 node.reports.add(Report::Written { report, proofs });
@@ -140,13 +150,19 @@ struct AcceptedWrite {
 }
 
 impl AcceptedWrite {
-    /// Validates a request: its token, its chunk index and length, and that this node is the primary.
-    fn new(node: &StorageNode, client: &str, request: WriteChunk) -> Result<AcceptedWrite, Refusal> {
+    /// Validates a request: its token, its chunk index and length, and that this node is the
+    /// primary.
+    fn new(
+        node: &StorageNode,
+        client: &str,
+        request: WriteChunk,
+    ) -> Result<AcceptedWrite, Refusal> {
         let chunk = request.chunk();
         let WriteChunk { placement, index, length, patience_ms } = request;
         node.check_token(&placement.permission(client), placement.token(node.id))?;
 
-        let (primary, replicas) = placement.primary_and_replicas(index).ok_or(Refusal::Malformed)?;
+        let (primary, replicas) =
+            placement.primary_and_replicas(index).ok_or(Refusal::Malformed)?;
         let is_length_valid = (1..=placement.chunk_size.bytes()).contains(&length);
         if primary.node != node.id || index.group() != placement.group || !is_length_valid {
             return Err(Refusal::Malformed);
@@ -166,7 +182,8 @@ impl AcceptedWrite {
 
     /// Returns true if the chunk may be a small file, which has no metadata until its commit.
     fn may_be_small_file(&self) -> bool {
-        self.chunk.index.0 == 0 && self.length < self.placement.chunk_size.bytes().min(SMALL_FILE_BYTES_MAX)
+        self.chunk.index.0 == 0
+            && self.length < self.placement.chunk_size.bytes().min(SMALL_FILE_BYTES_MAX)
     }
 
     /// Returns how long the write may make no progress while it waits for a replica that it needs.
@@ -184,15 +201,22 @@ impl AcceptedWrite {
         CopyPermit::Upload { client: self.client.clone(), placement: self.placement.clone() }
     }
 
-    /// Returns true if this node and the replicas for which `holds` returns true are a write quorum.
+    /// Returns true if this node and the replicas for which `holds` returns true are a write
+    /// quorum.
     fn has_quorum(&self, holds: impl Fn(NodeId) -> bool) -> bool {
         self.placement.has_quorum(|node| node == self.primary || holds(node))
     }
 
     /// Builds the refusal for a write that missed its quorum.
     ///
-    /// `holds` selects the replicas that count in addition to this node. The refusal says whether they are too few, or span too few failure domains.
-    fn refusal(&self, holds: impl Fn(NodeId) -> bool, durable: usize, failed: Vec<NodeId>) -> Refusal {
+    /// `holds` selects the replicas that count in addition to this node. The refusal says whether
+    /// they are too few, or span too few failure domains.
+    fn refusal(
+        &self,
+        holds: impl Fn(NodeId) -> bool,
+        durable: usize,
+        failed: Vec<NodeId>,
+    ) -> Refusal {
         let quorum = self.placement.write_quorum;
         let domains = self.placement.domains_of(|node| node == self.primary || holds(node));
         let has_enough_replicas = domains.len() >= usize::from(quorum.copies);
@@ -200,7 +224,11 @@ impl AcceptedWrite {
         if has_enough_replicas && let Some(shortage) = quorum.shortage(&domains) {
             return Refusal::CopiesNotSpread { shortage, failed };
         }
-        Refusal::TooFewCopies { needed: quorum.copies, durable: u8::try_from(durable).unwrap_or(u8::MAX), failed }
+        Refusal::TooFewCopies {
+            needed: quorum.copies,
+            durable: u8::try_from(durable).unwrap_or(u8::MAX),
+            failed,
+        }
     }
 }
 
@@ -218,7 +246,8 @@ async fn write(
         Ok(BeginWrite::Held { checksum, length }) => {
             send.send_message(&WriteAnswer::Held { checksum }).await?;
 
-            let copying = Box::pin(replicate_stored_chunk(node, request, checksum, length, &client));
+            let copying =
+                Box::pin(replicate_stored_chunk(node, request, checksum, length, &client));
             let confirmation = send.send_while(&WriteReply::Waiting, copying).await?;
             Ok(CompletedWrite { confirmation, length })
         }
@@ -240,7 +269,8 @@ async fn write(
                 return send.send_while(&WriteReply::Waiting, transfer).await;
             }
 
-            // An eager client still expects `WriteAnswer::Send` before the reply. Ignore a failure to send it: the reply will fail too, and the caller then reports the replicas.
+            // An eager client still expects `WriteAnswer::Send` before the reply. Ignore a failure
+            // to send it: the reply will fail too, and the caller then reports the replicas.
             let completed_write = send.send_while(&WriteAnswer::Waiting, transfer).await?;
             let _ = send.send_message(&WriteAnswer::Send).await;
             Ok(completed_write)
@@ -261,7 +291,9 @@ async fn replicate_stored_chunk(
     let mut copies: FuturesUnordered<_> = request
         .replicas
         .iter()
-        .map(|replica| async move { (replica.node, copy_to(node, request.copy_job(*replica), Some(client)).await) })
+        .map(|replica| async move {
+            (replica.node, copy_to(node, request.copy_job(*replica), Some(client)).await)
+        })
         .collect();
 
     let mut stall_timer = pin!(client.stalled(request.stall_timeout()));
@@ -307,11 +339,14 @@ fn finish(
     holders: Vec<(NodeId, CopyProof)>,
 ) -> Result<ChunkWritten, TransferError> {
     let (holders, proofs): (Vec<NodeId>, Vec<CopyProof>) = holders.into_iter().unzip();
-    let missing_replicas = request.replicas.iter().filter(|replica| !holders.contains(&replica.node));
+    let missing_replicas =
+        request.replicas.iter().filter(|replica| !holders.contains(&replica.node));
 
     if !request.has_quorum(|node| holders.contains(&node)) {
         let failed_nodes = missing_replicas.map(|replica| replica.node).collect();
-        return Err(request.refusal(|node| holders.contains(&node), holders.len(), failed_nodes).into());
+        return Err(request
+            .refusal(|node| holders.contains(&node), holders.len(), failed_nodes)
+            .into());
     }
 
     tracing::debug!(chunk = %request.chunk, epoch = %request.epoch, length, ?holders, "a chunk is durable");
@@ -334,7 +369,8 @@ struct Replication<'a> {
     durable: Vec<(NodeId, ReplicaWritten)>,
     /// The replicas that refused the token, or whose network path lost large packets.
     ///
-    /// These nodes are healthy, so they are not reported as failed, and the client may choose them again.
+    /// These nodes are healthy, so they are not reported as failed, and the client may choose them
+    /// again.
     blameless: Vec<NodeId>,
     events: mpsc::UnboundedReceiver<(usize, ForwardEvent)>,
 }
@@ -350,16 +386,31 @@ impl<'a> Replication<'a> {
         let (sender, events) = mpsc::unbounded_channel();
         let AcceptedWrite { chunk, epoch, length, .. } = *request;
         let offer = WriteReplica { chunk, epoch, length, permit: request.permit() };
-        let chunk = ForwardedChunk { request: offer, is_eager, patience: request.patience, client: client.clone() };
+        let chunk = ForwardedChunk {
+            request: offer,
+            is_eager,
+            patience: request.patience,
+            client: client.clone(),
+        };
 
         let forwards = request
             .replicas
             .iter()
             .enumerate()
-            .map(|(index, replica)| Some(Forward::open(node, *replica, chunk.clone(), index, sender.clone())))
+            .map(|(index, replica)| {
+                Some(Forward::open(node, *replica, chunk.clone(), index, sender.clone()))
+            })
             .collect();
 
-        Replication { node, request, client, forwards, durable: Vec::new(), blameless: Vec::new(), events }
+        Replication {
+            node,
+            request,
+            client,
+            forwards,
+            durable: Vec::new(),
+            blameless: Vec::new(),
+            events,
+        }
     }
 
     /// Returns the transfer to `node`, if it is still running.
@@ -389,7 +440,9 @@ impl<'a> Replication<'a> {
     /// Builds the error for a write that cannot reach its quorum. It names the failed replicas.
     fn no_quorum_error(&self) -> TransferError {
         let replicas = self.request.replicas.iter().map(|replica| replica.node);
-        let failed_nodes = replicas.filter(|node| !self.may_store(*node) && !self.blameless.contains(node)).collect();
+        let failed_nodes = replicas
+            .filter(|node| !self.may_store(*node) && !self.blameless.contains(node))
+            .collect();
         self.request.refusal(|node| self.may_store(node), 0, failed_nodes).into()
     }
 
@@ -433,7 +486,8 @@ impl<'a> Replication<'a> {
                     None => return Err(self.no_quorum_error()),
                 },
                 () = &mut stall_timer => {
-                    // Drop the replicas that did not reply in time, so that the error lists them as failed.
+                    // Drop the replicas that did not reply in time, so that the error lists them as
+                    // failed.
                     for slot in &mut self.forwards {
                         if slot.as_ref().is_some_and(|forward| !forward.accepted) {
                             *slot = None;
@@ -449,7 +503,8 @@ impl<'a> Replication<'a> {
 
     /// Receives the data, forwards it to the replicas and writes it to disk.
     ///
-    /// Returns the checksums, or an error if they differ from those that the client sends at the end.
+    /// Returns the checksums, or an error if they differ from those that the client sends at the
+    /// end.
     async fn stream(
         &mut self,
         exchange: &mut ReceiveHalf,
@@ -459,7 +514,8 @@ impl<'a> Replication<'a> {
         exchange.expect_payload(u64::from(self.request.length));
         while let Some(payload) = exchange.receive_payload(DISK_PIECE_BYTES).await? {
             self.forward(&payload).await?;
-            on_disk(self.node, writer.write_and_inspect(&payload, |blocks| hasher.update(blocks))).await?;
+            on_disk(self.node, writer.write_and_inspect(&payload, |blocks| hasher.update(blocks)))
+                .await?;
         }
 
         let trailer: WriteTrailer = exchange.receive_message().await?;
@@ -482,9 +538,15 @@ impl<'a> Replication<'a> {
         for (index, replica) in request.replicas.iter().enumerate() {
             let Some(forward) = &self.forwards[index] else { continue };
 
-            // Wait for a replica that the quorum needs as long as any data flows. Other replicas get a fixed timeout.
-            let is_needed = !request.has_quorum(|node| node != replica.node && self.may_store(node));
-            let timeout = if is_needed { request.stall_timeout() } else { Duration::from_millis(FORWARD_STALL_MS) };
+            // Wait for a replica that the quorum needs as long as any data flows. Other replicas
+            // get a fixed timeout.
+            let is_needed =
+                !request.has_quorum(|node| node != replica.node && self.may_store(node));
+            let timeout = if is_needed {
+                request.stall_timeout()
+            } else {
+                Duration::from_millis(FORWARD_STALL_MS)
+            };
             tokio::select! {
                 biased;
                 () = forward.push(payload.clone()) => continue,
@@ -501,7 +563,11 @@ impl<'a> Replication<'a> {
     }
 
     /// Seals the local replica while the other nodes seal theirs, and waits for a write quorum.
-    async fn make_durable(mut self, writer: ChunkWriter, sums: &ChunkSums) -> Result<ChunkWritten, TransferError> {
+    async fn make_durable(
+        mut self,
+        writer: ChunkWriter,
+        sums: &ChunkSums,
+    ) -> Result<ChunkWritten, TransferError> {
         let checksum = sums.checksum();
         for forward in self.forwards.iter().flatten() {
             forward.complete(sums.clone());
@@ -517,7 +583,10 @@ impl<'a> Replication<'a> {
 
         while !is_sealed || self.forwards.iter().any(Option::is_some) {
             // Start the timer for the remaining replicas once a quorum is durable.
-            if is_sealed && straggler_timer.is_terminated() && self.request.has_quorum(|node| self.is_durable(node)) {
+            if is_sealed
+                && straggler_timer.is_terminated()
+                && self.request.has_quorum(|node| self.is_durable(node))
+            {
                 straggler_timer.set(wait_for_stragglers(node).fuse());
             }
 
@@ -526,7 +595,8 @@ impl<'a> Replication<'a> {
                 outcome = &mut seal, if !is_sealed => {
                     outcome?;
                     is_sealed = true;
-                    // Give the replicas as much time as the local disk took, plus the client's stall timeout.
+                    // Give the replicas as much time as the local disk took, plus the client's
+                    // stall timeout.
                     stall_timer.set(client.stalled(start.elapsed() + self.request.stall_timeout()).fuse());
                 }
                 Some((index, event)) = self.events.recv() => self.handle_event(index, event),
@@ -542,12 +612,14 @@ impl<'a> Replication<'a> {
             }
         }
 
-        // Fail here rather than in `finish`, which would also list the blameless replicas as failed.
+        // Fail here rather than in `finish`, which would also list the blameless replicas as
+        // failed.
         if !self.is_quorum_possible() && !self.blameless.is_empty() {
             return Err(self.no_quorum_error());
         }
 
-        let own_proof = self.node.prove(self.request.chunk, self.request.epoch, checksum, sums.length);
+        let own_proof =
+            self.node.prove(self.request.chunk, self.request.epoch, checksum, sums.length);
         let mut holders = vec![(self.node.id, own_proof)];
         for (replica, confirmation) in &self.durable {
             if confirmation.checksum == checksum {

@@ -1,7 +1,7 @@
 //! Sends the bytes of a stored chunk to a client or another reader.
 //!
-//! Every block is checked against its CRC when it is read from disk, so no damaged data is sent. If a later block is
-//! damaged, the stream is reset, and the reader gets an error.
+//! Every block is checked against its CRC when it is read from disk, so no damaged data is sent. If
+//! a later block is damaged, the stream is reset, and the reader gets an error.
 
 use super::{LIMITS, TransferError, on_disk};
 use crate::storage::storage_node::StorageNode;
@@ -15,11 +15,13 @@ use tokio::time::{Instant, timeout_at};
 
 /// Serves one [`ReadChunk`] request.
 ///
-/// Waits for `permit` first, and holds it until the transfer ends. Stops waiting at the request's deadline, or when the reader disconnects.
+/// Waits for `permit` first, and holds it until the transfer ends. Stops waiting at the request's
+/// deadline, or when the reader disconnects.
 pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inbound: InboundRequest) {
     let start = Instant::now();
     let authorized_request = inbound.decode::<ReadChunk>().and_then(|request| {
-        let permission = Permission::Read { client: &inbound.peer.client_name(), blob: request.chunk.blob };
+        let permission =
+            Permission::Read { client: &inbound.peer.client_name(), blob: request.chunk.blob };
         node.check_token(&permission, Some(&request.token)).map(|()| request)
     });
     let request = match authorized_request {
@@ -50,9 +52,11 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
             node.traffic.lock().reads.record(trailer.length, start.elapsed());
 
             let (mut send, _) = exchange.into_split();
-            let is_finished = send.send_message(&trailer).await.and_then(|()| send.finish()).is_ok();
+            let is_finished =
+                send.send_message(&trailer).await.and_then(|()| send.finish()).is_ok();
 
-            // On a slow link, megabytes may still be buffered. Discard them if the reader switches to another replica.
+            // On a slow link, megabytes may still be buffered. Discard them if the reader switches
+            // to another replica.
             if is_finished && trailer.length > BLOCK_BYTES {
                 send.discard_if_unwanted().await;
             }
@@ -70,7 +74,11 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
 }
 
 /// Sends the requested range of a chunk, and returns the trailer that ends the reply.
-async fn read(node: &StorageNode, request: &ReadChunk, exchange: &mut Exchange) -> Result<ReadTrailer, TransferError> {
+async fn read(
+    node: &StorageNode,
+    request: &ReadChunk,
+    exchange: &mut Exchange,
+) -> Result<ReadTrailer, TransferError> {
     let reader = on_disk(node, node.store.read(request.chunk, request.epoch)).await?;
     let chunk_length = reader.sums().length;
     if request.length == 0 || request.offset >= chunk_length {
@@ -83,15 +91,24 @@ async fn read(node: &StorageNode, request: &ReadChunk, exchange: &mut Exchange) 
     let end = end.next_multiple_of(BLOCK_BYTES).min(chunk_length);
     let length = end - offset;
 
-    // Read the first part before starting the reply, so that damage there can still be reported as a refusal.
+    // Read the first part before starting the reply, so that damage there can still be reported as
+    // a refusal.
     let mut payload = on_disk(node, reader.read(offset, end)).await?;
-    exchange.send_message(&ReadAnswer::Found(FoundBytes { sums: reader.sums().clone(), offset, length })).await?;
+    exchange
+        .send_message(&ReadAnswer::Found(FoundBytes {
+            sums: reader.sums().clone(),
+            offset,
+            length,
+        }))
+        .await?;
 
     let mut next_offset = offset + payload.len() as u32;
     while next_offset < end {
         // Read the next part while sending this one.
-        let (send_result, next_payload) =
-            tokio::join!(exchange.send_payload(payload), on_disk(node, reader.read(next_offset, end)));
+        let (send_result, next_payload) = tokio::join!(
+            exchange.send_payload(payload),
+            on_disk(node, reader.read(next_offset, end))
+        );
         send_result?;
         payload = next_payload.map_err(|error| {
             tracing::error!(chunk = %request.chunk, epoch = %request.epoch, %error, "a stored copy is damaged and is not sent whole");

@@ -19,9 +19,14 @@ const TEST_CHUNKS_MAX: usize = 2;
 /// Reads a whole local chunk, checks that its checksum is `expected`, and returns the checksum.
 ///
 /// # Errors
-/// [`Refusal::ChunkMissing`] if the chunk is not stored here, [`Refusal::ChunkDamaged`] if its checksum is not
-/// `expected`, or an error of the chunk store.
-pub async fn read_back(node: &StorageNode, chunk: ChunkId, epoch: Epoch, expected: Digest) -> Result<Digest, Refusal> {
+/// [`Refusal::ChunkMissing`] if the chunk is not stored here, [`Refusal::ChunkDamaged`] if its
+/// checksum is not `expected`, or an error of the chunk store.
+pub async fn read_back(
+    node: &StorageNode,
+    chunk: ChunkId,
+    epoch: Epoch,
+    expected: Digest,
+) -> Result<Digest, Refusal> {
     let checksum = read_whole(node, RecordKey { chunk, epoch }).await?;
     require_checksum(chunk, checksum, expected)
 }
@@ -30,7 +35,11 @@ pub async fn read_back(node: &StorageNode, chunk: ChunkId, epoch: Epoch, expecte
 ///
 /// # Errors
 /// Any error of [`read_back`] or [`read_from_disk`].
-pub async fn read_back_from_disk(node: &StorageNode, key: RecordKey, expected: Digest) -> Result<Digest, Refusal> {
+pub async fn read_back_from_disk(
+    node: &StorageNode,
+    key: RecordKey,
+    expected: Digest,
+) -> Result<Digest, Refusal> {
     let checksum = read_from_disk(node, key, None, RETRY_PAUSE).await?;
     require_checksum(key.chunk, checksum, expected)
 }
@@ -49,12 +58,14 @@ fn require_checksum(chunk: ChunkId, actual: Digest, expected: Digest) -> Result<
 ///
 /// If the chunk was marked as damaged but is intact, this reports it to the leader as intact.
 ///
-/// A failed read is retried a few times, with a `pause` after each. If all attempts fail, the node tests the disk by reading other data, starting with the chunk `last_readable`.
-/// It marks and reports the chunk as damaged only if that test succeeds, because otherwise the whole disk may be briefly offline.
+/// A failed read is retried a few times, with a `pause` after each. If all attempts fail, the node
+/// tests the disk by reading other data, starting with the chunk `last_readable`. It marks and
+/// reports the chunk as damaged only if that test succeeds, because otherwise the whole disk may be
+/// briefly offline.
 ///
 /// # Errors
-/// [`Refusal::ChunkMissing`], [`Refusal::ChunkDamaged`], [`Refusal::ChunkUnreadable`], or another error of the chunk
-/// store.
+/// [`Refusal::ChunkMissing`], [`Refusal::ChunkDamaged`], [`Refusal::ChunkUnreadable`], or another
+/// error of the chunk store.
 pub async fn read_from_disk(
     node: &StorageNode,
     key: RecordKey,
@@ -79,10 +90,12 @@ pub async fn read_from_disk(
     }
 
     // Test the disk with other chunks. If the store has none, read the store's identity instead.
-    let first_keys = node.store.list(None, TEST_CHUNKS_MAX).await?.into_iter().map(|chunk| chunk.key);
+    let first_keys =
+        node.store.list(None, TEST_CHUNKS_MAX).await?.into_iter().map(|chunk| chunk.key);
     let last_key = node.store.last().await?;
     let candidates = last_readable.into_iter().chain(last_key).chain(first_keys);
-    let test_keys: Vec<_> = candidates.filter(|candidate| *candidate != key).take(TEST_CHUNKS_MAX).collect();
+    let test_keys: Vec<_> =
+        candidates.filter(|candidate| *candidate != key).take(TEST_CHUNKS_MAX).collect();
 
     let mut is_disk_readable = test_keys.is_empty() && node.store.can_read_identity().await?;
     for test_key in test_keys {

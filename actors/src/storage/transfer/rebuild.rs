@@ -1,7 +1,8 @@
 //! Computes shards of a stripe from its other shards, to encode parity or to rebuild a chunk.
 //!
-//! Each input is checked against its checksum in the metadata, and so is each result before it is sent. A stripe is in memory as a whole:
-//! at most six chunks for each of the [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) orders that run.
+//! Each input is checked against its checksum in the metadata, and so is each result before it is
+//! sent. A stripe is in memory as a whole: at most six chunks for each of the
+//! [`COPIES_AT_ONCE_MAX`](dfs_core::limit::COPIES_AT_ONCE_MAX) orders that run.
 
 use super::copy::CopyError;
 use super::{LIMITS, STALL, TransferError, on_disk};
@@ -30,7 +31,11 @@ pub struct ComputedChunk {
 type Shards = [Option<ComputedChunk>; SHARDS];
 
 /// Returns the checksums of the parity chunks of these stripes.
-pub async fn encode(node: &StorageNode, blob: BlobId, stripes: &[StripeSources]) -> Result<Vec<Digest>, CopyError> {
+pub async fn encode(
+    node: &StorageNode,
+    blob: BlobId,
+    stripes: &[StripeSources],
+) -> Result<Vec<Digest>, CopyError> {
     let mut checksums = Vec::new();
 
     for sources in stripes {
@@ -54,7 +59,8 @@ pub async fn rebuild(
     expected: Digest,
     sources: &StripeSources,
 ) -> Result<ComputedChunk, CopyError> {
-    let shard_number = sources.stripe.shards().find(|shard| sources.stripe.chunk(*shard) == chunk.index);
+    let shard_number =
+        sources.stripe.shards().find(|shard| sources.stripe.chunk(*shard) == chunk.index);
     let shards = read_shards(node, chunk.blob, sources).await?;
 
     let shard_number = shard_number.ok_or(CopyError::Source(Refusal::Malformed))?;
@@ -71,25 +77,39 @@ async fn compute_shard(
 ) -> Result<ComputedChunk, CopyError> {
     let stripe = sources.stripe;
     let work = move || {
-        let inputs = known_shards.each_ref().map(|slot| slot.as_ref().map(|shard| (&shard.bytes[..], &shard.sums)));
+        let inputs = known_shards
+            .each_ref()
+            .map(|slot| slot.as_ref().map(|shard| (&shard.bytes[..], &shard.sums)));
         let bytes = erasure::rebuild(stripe, inputs, shard_number)?;
         Some(ComputedChunk { sums: ChunkSums::of(&bytes), bytes: bytes.into() })
     };
 
-    node.scope.blocking(work).await.ok().flatten().ok_or(CopyError::Source(Refusal::ChunkUnreadable))
+    node.scope
+        .blocking(work)
+        .await
+        .ok()
+        .flatten()
+        .ok_or(CopyError::Source(Refusal::ChunkUnreadable))
 }
 
 /// Reads just enough shards to compute the others, in parallel.
 ///
 /// If a read fails, another shard is read instead.
-async fn read_shards(node: &StorageNode, blob: BlobId, sources: &StripeSources) -> Result<Shards, CopyError> {
+async fn read_shards(
+    node: &StorageNode,
+    blob: BlobId,
+    sources: &StripeSources,
+) -> Result<Shards, CopyError> {
     // Put the shards on this node's disk first.
-    let mut candidates: Vec<_> = sources.shards.iter().filter(|source| usize::from(source.shard) < SHARDS).collect();
+    let mut candidates: Vec<_> =
+        sources.shards.iter().filter(|source| usize::from(source.shard) < SHARDS).collect();
     candidates.sort_by_key(|shard| shard.holders.iter().all(|holder| holder.node != node.id));
 
-    let mut reads =
-        candidates.into_iter().map(|shard| async move { (shard.shard, read_shard(node, blob, sources, shard).await) });
-    let mut in_flight: FuturesUnordered<_> = reads.by_ref().take(sources.stripe.shards_needed()).collect();
+    let mut reads = candidates
+        .into_iter()
+        .map(|shard| async move { (shard.shard, read_shard(node, blob, sources, shard).await) });
+    let mut in_flight: FuturesUnordered<_> =
+        reads.by_ref().take(sources.stripe.shards_needed()).collect();
 
     let mut shards = Shards::default();
     while let Some((shard, data)) = in_flight.next().await {
@@ -118,7 +138,13 @@ async fn read_shard(
     let (local_holders, remote_holders): (Vec<_>, Vec<_>) =
         holders.iter().copied().partition(|holder| holder.node == node.id);
     for holder in local_holders.into_iter().chain(remote_holders) {
-        let request = ReadChunk { chunk, epoch, offset: 0, length, token: *sources.tokens.get(&holder.node)? };
+        let request = ReadChunk {
+            chunk,
+            epoch,
+            offset: 0,
+            length,
+            token: *sources.tokens.get(&holder.node)?,
+        };
         let outcome = if holder.node == node.id {
             read_local(node, &request).await
         } else {
@@ -127,14 +153,17 @@ async fn read_shard(
 
         match outcome {
             Ok(bytes) => {
-                let hash = move || ComputedChunk { sums: ChunkSums::of(&bytes), bytes: bytes.into() };
+                let hash =
+                    move || ComputedChunk { sums: ChunkSums::of(&bytes), bytes: bytes.into() };
                 let shard_data = node.scope.blocking(hash).await.ok()?;
                 if shard_data.sums.checksum() == checksum {
                     return Some(shard_data);
                 }
                 tracing::error!(%chunk, holder = %holder.node, "a member of a stripe has a wrong checksum");
             }
-            Err(error) => tracing::info!(%chunk, holder = %holder.node, %error, "cannot read a member of a stripe"),
+            Err(error) => {
+                tracing::info!(%chunk, holder = %holder.node, %error, "cannot read a member of a stripe")
+            }
         }
     }
 
@@ -154,8 +183,13 @@ async fn read_local(node: &StorageNode, request: &ReadChunk) -> Result<Vec<u8>, 
 }
 
 /// Reads a shard from another storage node into memory.
-async fn read_remote(node: &StorageNode, holder: NodeAddress, request: &ReadChunk) -> Result<Vec<u8>, TransferError> {
-    let mut exchange = node.peers.open_transfer(&destination(holder), request, LIMITS, STALL).await?;
+async fn read_remote(
+    node: &StorageNode,
+    holder: NodeAddress,
+    request: &ReadChunk,
+) -> Result<Vec<u8>, TransferError> {
+    let mut exchange =
+        node.peers.open_transfer(&destination(holder), request, LIMITS, STALL).await?;
     exchange.finish().await?;
 
     // Skip keep-alives until the data begins.

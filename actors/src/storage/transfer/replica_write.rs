@@ -1,11 +1,12 @@
 //! Stores a chunk that another storage node sends, during an upload or for repair.
 //!
-//! During an upload, the sender has already verified the chunk's checksum, so this node checks only the CRC of every
-//! block. For repair, the request contains the expected checksum. This node then computes the checksum of the received
-//! chunk, and reads the stored chunk back to verify it. If the chunk was already stored here but is damaged, it is
-//! replaced.
+//! During an upload, the sender has already verified the chunk's checksum, so this node checks only
+//! the CRC of every block. For repair, the request contains the expected checksum. This node then
+//! computes the checksum of the received chunk, and reads the stored chunk back to verify it. If
+//! the chunk was already stored here but is damaged, it is replaced.
 //!
-//! This node sends keep-alives throughout the transfer. They show the sender whether its data is arriving.
+//! This node sends keep-alives throughout the transfer. They show the sender whether its data is
+//! arriving.
 
 use super::read_back::{read_back, read_back_from_disk};
 use super::{LIMITS, TransferError, on_disk};
@@ -25,7 +26,8 @@ use tokio::time::timeout_at;
 
 /// How long a live sender may send no data.
 ///
-/// This is long because a primary can wait for minutes while other chunks occupy its client's slow link. The primary has its own timeout.
+/// This is long because a primary can wait for minutes while other chunks occupy its client's slow
+/// link. The primary has its own timeout.
 const SENDER_STALL: Duration = Duration::from_secs(600);
 
 /// Serves one [`WriteReplica`] request, with which another storage node sends a chunk.
@@ -60,8 +62,8 @@ pub async fn serve<T>(node: StorageNode, permit: impl Future<Output = T>, inboun
     }
 
     match outcome {
-        // If this reply is lost, the sender offers the chunk again, and this node replies that it already has the
-        // chunk.
+        // If this reply is lost, the sender offers the chunk again, and this node replies that it
+        // already has the chunk.
         Ok(confirmation) => {
             let _ = send.send_message(&confirmation).await.and_then(|()| send.finish());
         }
@@ -83,10 +85,13 @@ fn authorize(node: &StorageNode, source: NodeId, request: &WriteReplica) -> Resu
         CopyPermit::Upload { client, placement } => {
             node.check_token(&placement.permission(client), placement.token(node.id))?;
 
-            // Accept the chunk only from its primary. Any other node could store wrong bytes before the primary sends the right ones.
-            let primary = placement.primary_and_replicas(chunk.index).map(|(primary, _)| primary.node);
-            let is_in_placement =
-                chunk.blob == placement.blob && chunk.index.group() == placement.group && epoch == placement.epoch;
+            // Accept the chunk only from its primary. Any other node could store wrong bytes before
+            // the primary sends the right ones.
+            let primary =
+                placement.primary_and_replicas(chunk.index).map(|(primary, _)| primary.node);
+            let is_in_placement = chunk.blob == placement.blob
+                && chunk.index.group() == placement.group
+                && epoch == placement.epoch;
             let is_length_valid = (1..=placement.chunk_size.bytes()).contains(&length);
             primary == Some(source) && is_in_placement && is_length_valid
         }
@@ -110,12 +115,16 @@ async fn write(
     let writer = match send.keep_alive_while(Box::pin(on_disk(node, begin(node, request)))).await? {
         BeginWrite::Held { checksum, length } => {
             send.send_message(&WriteAnswer::Held { checksum }).await?;
-            return Ok(ReplicaWritten { checksum, proof: node.prove(request.chunk, request.epoch, checksum, length) });
+            return Ok(ReplicaWritten {
+                checksum,
+                proof: node.prove(request.chunk, request.epoch, checksum, length),
+            });
         }
         BeginWrite::Write(writer) => writer,
     };
 
-    // An eager sender has already sent the data. Delay the answer in that case, so that it shares a packet with the final reply.
+    // An eager sender has already sent the data. Delay the answer in that case, so that it shares a
+    // packet with the final reply.
     let is_eager = receive.has_more();
     if !is_eager {
         send.send_message(&WriteAnswer::Send).await?;
@@ -127,7 +136,10 @@ async fn write(
     if is_eager {
         send.send_message(&WriteAnswer::Send).await?;
     }
-    Ok(ReplicaWritten { checksum, proof: node.prove(request.chunk, request.epoch, checksum, request.length) })
+    Ok(ReplicaWritten {
+        checksum,
+        proof: node.prove(request.chunk, request.epoch, checksum, request.length),
+    })
 }
 
 /// Receives the bytes of a chunk and makes them durable. Returns their checksum.
@@ -140,7 +152,8 @@ async fn store(
     let mut received_sums = ReceivedSums::new(request.permit.expected());
     exchange.expect_payload(u64::from(request.length));
     while let Some(payload) = exchange.receive_payload(DISK_PIECE_BYTES).await? {
-        on_disk(node, writer.write_and_inspect(&payload, |blocks| received_sums.update(blocks))).await?;
+        on_disk(node, writer.write_and_inspect(&payload, |blocks| received_sums.update(blocks)))
+            .await?;
     }
 
     let WriteTrailer { sums } = exchange.receive_message().await?;
@@ -171,7 +184,8 @@ async fn begin(node: &StorageNode, request: &WriteReplica) -> Result<BeginWrite,
     let key = RecordKey { chunk: request.chunk, epoch: request.epoch };
     match read_back_from_disk(node, key, expected).await {
         Ok(_) => Ok(outcome),
-        // Try again: if the read marked the replica as damaged, the store now accepts a replacement.
+        // Try again: if the read marked the replica as damaged, the store now accepts a
+        // replacement.
         Err(Refusal::ChunkDamaged) => match begin().await? {
             BeginWrite::Held { .. } => Err(Refusal::ChunkDamaged),
             new_write @ BeginWrite::Write(_) => Ok(new_write),
@@ -207,7 +221,9 @@ impl ReceivedSums {
     fn matches(self, sums: &ChunkSums) -> bool {
         match self {
             ReceivedSums::Crcs(crcs) => crcs.finish() == (sums.length, sums.crcs.clone()),
-            ReceivedSums::Tree(hasher, expected) => hasher.finish() == *sums && sums.checksum() == expected,
+            ReceivedSums::Tree(hasher, expected) => {
+                hasher.finish() == *sums && sums.checksum() == expected
+            }
         }
     }
 }

@@ -15,7 +15,11 @@ pub struct Tables {
 
 impl Tables {
     pub fn of<T: JsonSchema>() -> Tables {
-        let root = SchemaSettings::default().for_serialize().into_generator().into_root_schema_for::<T>().to_value();
+        let root = SchemaSettings::default()
+            .for_serialize()
+            .into_generator()
+            .into_root_schema_for::<T>()
+            .to_value();
         let mut tables = Tables::default();
         tables.add_table(Schema { root: &root, value: &root }, "");
         tables
@@ -31,7 +35,9 @@ impl Tables {
         }
 
         for (path, form) in forms {
-            let tag = form.fields().find_map(|(name, field)| Some((child(&path, name), field.constant()?)));
+            let tag = form
+                .fields()
+                .find_map(|(name, field)| Some((child(&path, name), field.constant()?)));
             let title = match tag {
                 Some((tag, value)) => format!("If `{tag}` is `{value}`:"),
                 None if path.is_empty() => "One form of the object:".to_owned(),
@@ -60,10 +66,17 @@ impl Tables {
             let mut meaning = self.description(field, &path);
             for variant in field.variants() {
                 if let Some(value) = variant.constant() {
-                    meaning += &format!("<br>`{value}`: {}", self.description(variant, &format!("{path}: {value}")));
+                    meaning += &format!(
+                        "<br>`{value}`: {}",
+                        self.description(variant, &format!("{path}: {value}"))
+                    );
                 }
             }
-            *rows += &format!("| `{path}` | {} | {} |\n", field.type_name(), meaning.replace('|', r"\|"));
+            *rows += &format!(
+                "| `{path}` | {} | {} |\n",
+                field.type_name(),
+                meaning.replace('|', r"\|")
+            );
 
             // Descend through arrays to the element type, and add its fields.
             let mut element = field;
@@ -74,12 +87,18 @@ impl Tables {
             self.add_rows(element, &path, rows, forms);
         }
 
-        forms.extend(object.variants().filter(|form| form.constant().is_none()).map(|form| (path.to_owned(), form)));
+        forms.extend(
+            object
+                .variants()
+                .filter(|form| form.constant().is_none())
+                .map(|form| (path.to_owned(), form)),
+        );
     }
 
     /// Returns the schema's doc comment on one line. If it has none, adds `place` to `undescribed`.
     fn description(&mut self, schema: Schema<'_>, place: &str) -> String {
-        let words: Vec<&str> = schema.value["description"].as_str().unwrap_or_default().split_whitespace().collect();
+        let words: Vec<&str> =
+            schema.value["description"].as_str().unwrap_or_default().split_whitespace().collect();
         if words.is_empty() {
             self.undescribed.push(place.to_owned());
         }
@@ -115,7 +134,9 @@ impl<'a> Schema<'a> {
     /// Returns the type's definition, following references and unwrapping options.
     fn definition(self) -> &'a Value {
         match self.value["$ref"].as_str() {
-            Some(reference) => self.root.pointer(reference.trim_start_matches('#')).expect("a definition"),
+            Some(reference) => {
+                self.root.pointer(reference.trim_start_matches('#')).expect("a definition")
+            }
             None => self.optional().map_or(self.value, Schema::definition),
         }
     }
@@ -173,7 +194,8 @@ fn nested_fields_have_paths_and_missing_descriptions_are_found() {
     }
 
     let Tables { markdown, undescribed } = Tables::of::<Outer>();
-    let rows = "| `list` | array of objects or null | Two lines. |\n| `list[].bare` | integer |  |\n";
+    let rows =
+        "| `list` | array of objects or null | Two lines. |\n| `list[].bare` | integer |  |\n";
     assert!(markdown.ends_with(rows), "{markdown}");
     assert_eq!(undescribed, ["list[].bare"]);
 }

@@ -20,21 +20,26 @@ Examples:
   dfs-cli grant public --group everyone --allow list,read
   dfs-cli grant / --user backup --allow list,read
 
-The rights apply to the directory and to everything below it, in addition to those that are granted above it. list shows names, read gives the bytes of files, write creates, changes and deletes, and manage changes grants and copies. See docs/ACCESS.md.";
+The rights apply to the directory and to everything below it, in addition to those that are \
+                              granted above it. list shows names, read gives the bytes of files, \
+                              write creates, changes and deletes, and manage changes grants and \
+                              copies. See docs/ACCESS.md.";
 
 const REVOKE_EXAMPLES: &str = "\
 Examples:
   dfs-cli revoke projects/x --group team
   dfs-cli revoke projects/x --user bob --rights write
 
-Only the grant on this directory changes. A program that is reading a file can go on for up to 15 minutes.";
+Only the grant on this directory changes. A program that is reading a file can go on for up to 15 \
+                               minutes.";
 
 const GRANTS_EXAMPLES: &str = "\
 Examples:
   dfs-cli grants projects/x/report.pdf
   dfs-cli grants /
 
-It lists the grants on this directory and on all above it. Without the right manage, it lists only those that apply to you.";
+It lists the grants on this directory and on all above it. Without the right manage, it lists only \
+                               those that apply to you.";
 
 /// The user or group whose grant changes.
 #[derive(Args, Debug)]
@@ -78,15 +83,19 @@ impl GrantArgs {
             |world| self.cluster.of([&self.path])?.client(world),
             async |_, client| {
                 let principal = self.to.principal();
-                let outcome = client.grants().grant(self.path.target(), principal.clone(), self.allow).await;
-                let ChangedGrant { after, .. } = outcome.map_err(|error| explain(error, &self.path))?;
+                let outcome =
+                    client.grants().grant(self.path.target(), principal.clone(), self.allow).await;
+                let ChangedGrant { after, .. } =
+                    outcome.map_err(|error| explain(error, &self.path))?;
                 note(format_args!("{principal} has {after} on {}", self.path));
 
                 if let Principal::User(name) = &principal
-                    && let Err(ClientError::Refused(Refusal::UnknownUser { .. })) = client.users().show(name).await
+                    && let Err(ClientError::Refused(Refusal::UnknownUser { .. })) =
+                        client.users().show(name).await
                 {
                     note(format_args!(
-                        "note: no user {name} was added; the grant applies to any certificate of that name"
+                        "note: no user {name} was added; the grant applies to any certificate of \
+                         that name"
                     ));
                 }
 
@@ -123,19 +132,24 @@ impl RevokeArgs {
         let principal = self.from.principal();
         let path = &self.path;
         let outcome = client.grants().revoke(path.target(), principal.clone(), self.rights).await;
-        let ChangedGrant { place, before, after } = outcome.map_err(|error| explain(error, path))?;
+        let ChangedGrant { place, before, after } =
+            outcome.map_err(|error| explain(error, path))?;
 
         // Fail if there was no grant, so that a mistyped name does not look like a success.
         if before.is_empty() {
-            return Err(Failure::new(FailureKind::NotFound, format_args!("{principal} has no grant on {path}"))
-                .hint(format_args!("`dfs-cli grants {path}` shows where each right comes from")));
+            return Err(Failure::new(
+                FailureKind::NotFound,
+                format_args!("{principal} has no grant on {path}"),
+            )
+            .hint(format_args!("`dfs-cli grants {path}` shows where each right comes from")));
         } else if after.is_empty() {
             note(format_args!("{principal} has no grant on {path} any more"));
         } else {
             note(format_args!("{principal} has {after} on {path}"));
         }
 
-        // Warn about rights that the principal still inherits from a parent directory. Ignore errors: a user who just revoked their own rights can no longer list the grants.
+        // Warn about rights that the principal still inherits from a parent directory. Ignore
+        // errors: a user who just revoked their own rights can no longer list the grants.
         for grant in client.grants().on(path.target()).await.unwrap_or_default() {
             let inherited_rights = grant.rights & self.rights;
             let is_inherited = grant.principal == principal && grant.directory != place.inode;
@@ -190,18 +204,24 @@ impl GrantsArgs {
 ///
 /// It rejects an empty argument, so that an unset shell variable does not select the root.
 fn directory() -> impl TypedValueParser<Value = RemotePath> {
-    remote_path().try_map(|path| if path == RemotePath::default() { Err("write / for the root") } else { Ok(path) })
+    remote_path().try_map(|path| {
+        if path == RemotePath::default() { Err("write / for the root") } else { Ok(path) }
+    })
 }
 
 /// Converts an error of `grant` or `revoke` into a failure with a hint for the user.
 fn explain(error: ClientError, path: &RemotePath) -> Failure {
     match error {
-        ClientError::NotFound { .. } => Failure::new(FailureKind::NotFound, format_args!("no such directory: {path}"))
-            .hint("see `dfs-cli ls` for the names that exist, or create it with `dfs-cli mkdir`"),
-        ClientError::Refused(Refusal::NotDirectory) => {
-            Failure::new(FailureKind::Refused, format_args!("{path} is a file, and only directories have grants"))
-                .hint("name its directory, or move it to a directory of its own")
+        ClientError::NotFound { .. } => {
+            Failure::new(FailureKind::NotFound, format_args!("no such directory: {path}")).hint(
+                "see `dfs-cli ls` for the names that exist, or create it with `dfs-cli mkdir`",
+            )
         }
+        ClientError::Refused(Refusal::NotDirectory) => Failure::new(
+            FailureKind::Refused,
+            format_args!("{path} is a file, and only directories have grants"),
+        )
+        .hint("name its directory, or move it to a directory of its own"),
         other => other.into(),
     }
 }

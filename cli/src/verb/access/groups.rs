@@ -17,7 +17,8 @@ Examples:
   dfs-cli groups add team alice bob
   dfs-cli groups list
 
-A group exists while it has members. All users are in the group everyone. Members of the group observers can use status, nodes, events and fsck. See docs/ACCESS.md.";
+A group exists while it has members. All users are in the group everyone. Members of the group \
+                        observers can use status, nodes, events and fsck. See docs/ACCESS.md.";
 
 const ADD_EXAMPLES: &str = "\
 Examples:
@@ -82,22 +83,28 @@ enum GroupsVerb {
 
 impl GroupsArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let (GroupsVerb::Add { cluster, .. } | GroupsVerb::List { cluster, .. } | GroupsVerb::Remove { cluster, .. }) =
-            &self.verb;
+        let (GroupsVerb::Add { cluster, .. }
+        | GroupsVerb::List { cluster, .. }
+        | GroupsVerb::Remove { cluster, .. }) = &self.verb;
 
         run_with_client(
             |world| cluster.client(world),
             async |world, client| match &self.verb {
                 GroupsVerb::Add { group, users, .. } => {
                     let new_members = client.users().set_membership(group, users, true).await?;
-                    note(format_args!("added {} to {group}", count(new_members.len() as u64, "user", "users")));
+                    note(format_args!(
+                        "added {} to {group}",
+                        count(new_members.len() as u64, "user", "users")
+                    ));
                     Ok(())
                 }
                 GroupsVerb::List { json, .. } => list(client, *json).await,
                 GroupsVerb::Remove { group, users, yes, .. } if users.is_empty() => {
                     remove_group(world, client, group, *yes).await
                 }
-                GroupsVerb::Remove { group, users, .. } => remove_members(client, group, users).await,
+                GroupsVerb::Remove { group, users, .. } => {
+                    remove_members(client, group, users).await
+                }
             },
         )
     }
@@ -123,11 +130,17 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
 /// Removes `users` from `group`. Fails afterwards if one of them was not a member.
 async fn remove_members(client: &Client, group: &str, users: &[String]) -> Result<(), Failure> {
     let removed_users = client.users().set_membership(group, users, false).await?;
-    note(format_args!("removed {} from {group}", count(removed_users.len() as u64, "user", "users")));
+    note(format_args!(
+        "removed {} from {group}",
+        count(removed_users.len() as u64, "user", "users")
+    ));
 
     match users.iter().find(|user| !removed_users.contains(user)) {
-        Some(user) => Err(Failure::new(FailureKind::NotFound, format_args!("{user} was not a member of {group}"))
-            .hint("see `dfs-cli groups list`")),
+        Some(user) => Err(Failure::new(
+            FailureKind::NotFound,
+            format_args!("{user} was not a member of {group}"),
+        )
+        .hint("see `dfs-cli groups list`")),
         None => Ok(()),
     }
 }
@@ -135,12 +148,20 @@ async fn remove_members(client: &Client, group: &str, users: &[String]) -> Resul
 /// Removes all members and grants of a group.
 ///
 /// A later group with the same name would inherit any grants that were left.
-async fn remove_group(world: &World, client: &Client, group: &str, is_confirmed: bool) -> Result<(), Failure> {
+async fn remove_group(
+    world: &World,
+    client: &Client,
+    group: &str,
+    is_confirmed: bool,
+) -> Result<(), Failure> {
     check_can_confirm(is_confirmed)?;
 
     let groups = GroupMembersReport::all(client.users().list().await?);
-    let members =
-        groups.into_iter().find(|report| report.name == group).map(|report| report.members).unwrap_or_default();
+    let members = groups
+        .into_iter()
+        .find(|report| report.name == group)
+        .map(|report| report.members)
+        .unwrap_or_default();
     let principal = Principal::Group(group.into());
     let grant_count = client.grants().of(&principal).await?.len();
     if members.is_empty() && grant_count == 0 {

@@ -39,13 +39,16 @@ Examples:
   dfs-cli users add backup --no-home --ca-dir /root/dfs-ca
   dfs-cli users add app --no-home --no-file --buckets 5
 
-The user gets all rights on home/NAME. A cluster from `dfs-cli init` prints an invitation for `dfs-cli join`. Others write a client file, which is used with --cluster alice.toml. Hand both over in private.";
+The user gets all rights on home/NAME. A cluster from `dfs-cli init` prints an invitation for \
+                            `dfs-cli join`. Others write a client file, which is used with \
+                            --cluster alice.toml. Hand both over in private.";
 
 const ISSUE_EXAMPLES: &str = "\
 Examples:
   dfs-cli users issue alice --output alice-laptop.toml
 
-Each client file has a key of its own, which `dfs-cli certs revoke` can withdraw. Earlier files stay valid.";
+Each client file has a key of its own, which `dfs-cli certs revoke` can withdraw. Earlier files \
+                              stay valid.";
 
 const SET_EXAMPLES: &str = "\
 Examples:
@@ -74,7 +77,10 @@ const REMOVE_EXAMPLES: &str = "\
 Examples:
   dfs-cli users remove alice
 
-All certificates with this name stop working at once, and the name cannot be used again. The invitations and access keys that they have made end too; all else that descends from them is listed, and ends only with --made-since. The files of the user stay.";
+All certificates with this name stop working at once, and the name cannot be used again. The \
+                               invitations and access keys that they have made end too; all else \
+                               that descends from them is listed, and ends only with \
+                               --made-since. The files of the user stay.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -142,7 +148,8 @@ enum UsersVerb {
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
-        /// Also accept a name that was never added, such as that of a certificate from `certs issue`
+        /// Also accept a name that was never added, such as that of a certificate from
+        /// `certs issue`
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -236,11 +243,14 @@ impl AddArgs {
         match client.users().show(name).await {
             Err(ClientError::Refused(Refusal::UnknownUser { .. })) => {}
             Err(error) => return Err(error.into()),
-            Ok(_) => return Err(ClientError::Refused(Refusal::UserExists { user: name.clone() }).into()),
+            Ok(_) => {
+                return Err(ClientError::Refused(Refusal::UserExists { user: name.clone() }).into());
+            }
         }
 
         // Validate the options and prepare the client file before changing the cluster.
-        let needs_invitation = !self.no_file && needs_invitations(&self.issue.cluster.choice, client);
+        let needs_invitation =
+            !self.no_file && needs_invitations(&self.issue.cluster.choice, client);
         if needs_invitation {
             self.issue.check_invitation()?;
         }
@@ -253,16 +263,20 @@ impl AddArgs {
         let settings = self.settings.of_new_user();
         client.users().set_up(name, home.clone(), settings).await?;
 
-        let quota =
-            if settings.quota == Quota::default() { String::new() } else { format!(", and {}", settings.quota) };
+        let quota = if settings.quota == Quota::default() {
+            String::new()
+        } else {
+            format!(", and {}", settings.quota)
+        };
         match home {
             Some(home) => note(format_args!("added {name}, with all rights on {home}{quota}")),
             None => note(format_args!("added {name}; `dfs-cli grant` gives it rights")),
         }
 
         if let Some(client_file) = client_file {
-            let add_hint =
-                |failure: Failure| failure.hint(format_args!("make the file with `dfs-cli users issue {name}`"));
+            let add_hint = |failure: Failure| {
+                failure.hint(format_args!("make the file with `dfs-cli users issue {name}`"))
+            };
             self.issue.report(&client_file.issue(client).await.map_err(add_hint)?)?;
         }
         if needs_invitation {
@@ -288,7 +302,8 @@ impl IssueArgs {
             return self.invite(client).await;
         }
 
-        let client_file = self.file.prepare(world, &self.cluster, client, Role::Client, &self.name).await?;
+        let client_file =
+            self.file.prepare(world, &self.cluster, client, Role::Client, &self.name).await?;
         self.report(&client_file.issue(client).await?)
     }
 
@@ -301,7 +316,10 @@ impl IssueArgs {
                 FailureKind::Usage,
                 "this cluster gives users an invitation instead of a client file",
             )
-            .hint("leave out --output, --ca-dir and --json; the user then runs `dfs-cli join INVITATION`"));
+            .hint(
+                "leave out --output, --ca-dir and --json; the user then runs `dfs-cli join \
+                 INVITATION`",
+            ));
         }
         Ok(())
     }
@@ -318,7 +336,11 @@ impl IssueArgs {
 
 /// Disables or enables the user `name`.
 async fn set_disabled(client: &Client, name: &str, is_disabled: bool) -> Result<(), Failure> {
-    let change = ChangeUser { name: name.to_owned(), is_disabled: Some(is_disabled), ..ChangeUser::default() };
+    let change = ChangeUser {
+        name: name.to_owned(),
+        is_disabled: Some(is_disabled),
+        ..ChangeUser::default()
+    };
     client.users().change(&change).await?;
 
     note(format_args!("{} is {}", name, if is_disabled { "disabled" } else { "enabled" }));
@@ -326,7 +348,8 @@ async fn set_disabled(client: &Client, name: &str, is_disabled: bool) -> Result<
 }
 
 async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
-    let users: Vec<UserReport> = client.users().list().await?.into_iter().map(UserReport::from).collect();
+    let users: Vec<UserReport> =
+        client.users().list().await?.into_iter().map(UserReport::from).collect();
     if as_json {
         return print_lines(&users);
     }
@@ -351,7 +374,9 @@ async fn describe(client: &Client, name: &str, as_json: bool) -> Result<(), Fail
 
     let text = || {
         let facts = [("user", report.user.name.clone()), ("groups", names(&report.user.groups))];
-        let facts = labelled(facts.into_iter().chain(report.user.settings.facts()).chain(bucket_limit(&report.user)));
+        let facts = labelled(
+            facts.into_iter().chain(report.user.settings.facts()).chain(bucket_limit(&report.user)),
+        );
         let grants = if report.grants.is_empty() {
             "No grant applies.\n".into()
         } else {
@@ -375,12 +400,16 @@ async fn remove(
     check_can_confirm(is_confirmed)?;
 
     match client.users().show(name).await {
-        // Reject an unknown name: a typo would ban that name permanently, and the intended user would keep access.
+        // Reject an unknown name: a typo would ban that name permanently, and the intended user
+        // would keep access.
         Err(error @ ClientError::Refused(Refusal::UnknownUser { .. })) if !force => {
-            return Err(Failure::from(error).hint("see `dfs-cli users list`; --force bars a name that was never added"));
+            return Err(Failure::from(error)
+                .hint("see `dfs-cli users list`; --force bars a name that was never added"));
         }
-        // Accept an already removed user, because an earlier run may have exited before it revoked the grants.
-        Ok(_) | Err(ClientError::Refused(Refusal::UnknownUser { .. } | Refusal::UserRemoved { .. })) => {}
+        // Accept an already removed user, because an earlier run may have exited before it revoked
+        // the grants.
+        Ok(_)
+        | Err(ClientError::Refused(Refusal::UnknownUser { .. } | Refusal::UserRemoved { .. })) => {}
         Err(error) => return Err(error.into()),
     }
 
@@ -388,7 +417,9 @@ async fn remove(
     if !is_confirmed {
         descent::report(&descendants.plan(), "would end");
     }
-    let question = format!("remove {name}? Its certificates stop working, and the name cannot be used again. [y/N] ");
+    let question = format!(
+        "remove {name}? Its certificates stop working, and the name cannot be used again. [y/N] "
+    );
     if !is_confirmed && !confirmed(world, question).await? {
         return Err(Failure::new(FailureKind::Other, "the user was not removed"));
     }

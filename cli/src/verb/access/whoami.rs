@@ -36,8 +36,12 @@ impl WhoamiArgs {
 
                 let rights = UserRightsReport::new(caller.user, grants);
                 let key = client.key_id().to_string();
-                let report =
-                    WhoamiReport { rights, admin: caller.is_admin, key, certificate_expires: rfc3339(expires) };
+                let report = WhoamiReport {
+                    rights,
+                    admin: caller.is_admin,
+                    key,
+                    certificate_expires: rfc3339(expires),
+                };
                 Ok((report, expires))
             },
         )?;
@@ -49,7 +53,12 @@ impl WhoamiArgs {
 fn text(WhoamiReport { rights, admin, key, .. }: &WhoamiReport, expires: String) -> String {
     let UserRightsReport { user: UserReport { name, groups, .. }, grants } = rights;
     let user = if *admin { format!("{name} (administrator)") } else { name.clone() };
-    let facts = [("user", user), ("groups", names(groups)), ("key", key.clone()), ("expires", expires + " UTC")];
+    let facts = [
+        ("user", user),
+        ("groups", names(groups)),
+        ("key", key.clone()),
+        ("expires", expires + " UTC"),
+    ];
     let facts = labelled(facts.into_iter().chain(bucket_limit(&rights.user)));
 
     if *admin {

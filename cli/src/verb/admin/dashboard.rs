@@ -18,7 +18,9 @@ Examples:
   dfs-cli dashboard
   dfs-cli dashboard --port 8080
 
-It prints a link that opens the dashboard in one browser, and then a new link for the next one. It listens on 127.0.0.1 only, changes nothing, and never shows the contents of files. See docs/DASHBOARD.md.";
+It prints a link that opens the dashboard in one browser, and then a new link for the next one. It \
+                        listens on 127.0.0.1 only, changes nothing, and never shows the contents \
+                        of files. See docs/DASHBOARD.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -37,8 +39,11 @@ impl DashboardArgs {
             async |world, client| {
                 let (listener, port) = listen(self.port).await.map_err(|cause| {
                     let port = self.port.unwrap_or(DEFAULT_PORT);
-                    Failure::new(FailureKind::Other, format_args!("cannot listen on port {port}: {}", plain(&cause)))
-                        .hint("choose another one with --port")
+                    Failure::new(
+                        FailureKind::Other,
+                        format_args!("cannot listen on port {port}: {}", plain(&cause)),
+                    )
+                    .hint("choose another one with --port")
                 })?;
 
                 let dashboard = Dashboard::connect(world, client).await?;
@@ -48,7 +53,10 @@ impl DashboardArgs {
                     let link = |token: &str| format!("http://127.0.0.1:{port}/?token={token}\n");
                     note("open the dashboard with this link, which works once:");
                     print(link(&tokens.borrow_and_update()))?;
-                    note(format_args!("from another machine, first run: ssh -L {port}:127.0.0.1:{port} {}", host()));
+                    note(format_args!(
+                        "from another machine, first run: ssh -L {port}:127.0.0.1:{port} {}",
+                        host()
+                    ));
                     note("press Ctrl-C to stop it");
 
                     while tokens.changed().await.is_ok() {
@@ -82,5 +90,6 @@ async fn listen(port: Option<u16>) -> std::io::Result<(TcpListener, u16)> {
 
 /// Returns the name of this machine.
 fn host() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/hostname").map_or("HOST".to_owned(), |name| name.trim().to_owned())
+    std::fs::read_to_string("/proc/sys/kernel/hostname")
+        .map_or("HOST".to_owned(), |name| name.trim().to_owned())
 }

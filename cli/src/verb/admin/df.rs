@@ -24,9 +24,13 @@ Examples:
   dfs-cli df --keepers
   dfs-cli df --json | jq .usable.free_bytes
 
-The first row is the space for files with the default number of copies. The second row is the disks, with everything else that is on them. Only storage nodes that are alive count; `dfs-cli nodes` shows each of them. The size of the files includes older versions and parts; --keepers tells them apart.
+The first row is the space for files with the default number of copies. The second row is the \
+                        disks, with everything else that is on them. Only storage nodes that are \
+                        alive count; `dfs-cli nodes` shows each of them. The size of the files \
+                        includes older versions and parts; --keepers tells them apart.
 
-A user who may not observe the cluster gets the space of its own directories, within their quotas. Its JSON has only `usable`, for its home.";
+A user who may not observe the cluster gets the space of its own directories, within their quotas. \
+                        Its JSON has only `usable`, for its home.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_flag = true)]
@@ -60,9 +64,12 @@ impl DfArgs {
                 };
 
                 if self.references {
-                    let root_usage = client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
-                    report.references =
-                        Some(reference_usage(client.tree(), ReferenceNames::default(), &root_usage).await?);
+                    let root_usage =
+                        client.tree().usage(FileTarget::Inode(InodeId::ROOT)).await?.usage;
+                    report.references = Some(
+                        reference_usage(client.tree(), ReferenceNames::default(), &root_usage)
+                            .await?,
+                    );
                 }
 
                 show(self.json, || &report, || text(&report))
@@ -91,17 +98,27 @@ fn table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a SpaceFigures)>) -> Tab
     for (label, &SpaceFigures { total_bytes, used_bytes, free_bytes }) in rows {
         let percent = (u128::from(used_bytes) * 100).checked_div(total_bytes.into());
         let fullness = percent.map_or("-".to_owned(), |percent| format!("{percent} %"));
-        table.row([&label, &ByteCount(total_bytes), &ByteCount(used_bytes), &ByteCount(free_bytes), &fullness]);
+        table.row([
+            &label,
+            &ByteCount(total_bytes),
+            &ByteCount(used_bytes),
+            &ByteCount(free_bytes),
+            &fullness,
+        ]);
     }
     table
 }
 
 fn text(report: &SpaceReport) -> String {
     let stripes = if report.coded_bytes > 0 { ", or 4+2" } else { "" };
-    let files_label = format!("for files ({}{stripes})", count(report.replication.into(), "copy", "copies"));
+    let files_label =
+        format!("for files ({}{stripes})", count(report.replication.into(), "copy", "copies"));
     let table = table([(files_label.as_str(), &report.usable), ("on disks", &report.disks)]);
-    let references =
-        report.references.as_ref().map(|sums| format!("\n{}", references::table(sums))).unwrap_or_default();
+    let references = report
+        .references
+        .as_ref()
+        .map(|sums| format!("\n{}", references::table(sums)))
+        .unwrap_or_default();
 
     format!("{table}\n{}\n{references}", report.contents())
 }

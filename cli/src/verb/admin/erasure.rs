@@ -23,7 +23,8 @@ Examples:
   dfs-cli erasure status
   dfs-cli erasure off                back to copies
 
-Large files then take 1.5 times their size instead of 3 times. It needs 6 disks on 3 hosts. See docs/ERASURE.md.";
+Large files then take 1.5 times their size instead of 3 times. It needs 6 disks on 3 hosts. See \
+                        docs/ERASURE.md.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -53,7 +54,8 @@ struct OnArgs {
     /// Do not ask
     #[arg(short, long)]
     yes: bool,
-    /// Also if clients of 0.1.0 were seen in the last week; they cannot read a coded file while one of its disks is offline
+    /// Also if clients of 0.1.0 were seen in the last week; they cannot read a coded file while one
+    /// of its disks is offline
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -91,7 +93,9 @@ impl ErasureArgs {
                 let state = ErasureState::fetch(client).await?;
                 match &self.verb {
                     ErasureVerb::On(arguments) => arguments.turn_on(world, client, &state).await,
-                    ErasureVerb::Status(arguments) => show(arguments.json, || state.report.clone(), || state.text()),
+                    ErasureVerb::Status(arguments) => {
+                        show(arguments.json, || state.report.clone(), || state.text())
+                    }
                     ErasureVerb::Off(_) => turn_off(client, &state).await,
                 }
             },
@@ -109,7 +113,8 @@ impl ErasureState {
             Problem::CodingHeldBack(obstacle) => Some(obstacle),
             _ => None,
         });
-        let report = ErasureReport::new(&client.admin().survey_coding().await?, &settings, &nodes, obstacle);
+        let report =
+            ErasureReport::new(&client.admin().survey_coding().await?, &settings, &nodes, obstacle);
 
         Ok(ErasureState {
             report,
@@ -132,8 +137,11 @@ impl ErasureState {
             _ => String::new(),
         };
 
-        let savings =
-            format!("{}, which saves {} of disk space", ByteCount(report.coded_bytes), ByteCount(report.saved_bytes));
+        let savings = format!(
+            "{}, which saves {} of disk space",
+            ByteCount(report.coded_bytes),
+            ByteCount(report.saved_bytes)
+        );
         let waiting_remark = if !report.on {
             "; `dfs-cli erasure on` would code it".to_owned()
         } else if report.held_back.is_some() {
@@ -141,22 +149,31 @@ impl ErasureState {
         } else {
             format!("; this takes {}", self.duration())
         };
-        let exclusions: Vec<String> =
-            report.not_worth_it.iter().map(|data| format!("{}: {}", ByteCount(data.bytes), data.reason)).collect();
+        let exclusions: Vec<String> = report
+            .not_worth_it
+            .iter()
+            .map(|data| format!("{}: {}", ByteCount(data.bytes), data.reason))
+            .collect();
         let disagreements = match report.disagreements {
             0 => String::new(),
-            times => format!("{times} times a node computed other bytes; `dfs-cli status` names it for a day"),
+            times => format!(
+                "{times} times a node computed other bytes; `dfs-cli status` names it for a day"
+            ),
         };
 
-        let size_if_any =
-            |bytes: u64, remark: &str| if bytes > 0 { format!("{}{remark}", ByteCount(bytes)) } else { String::new() };
+        let size_if_any = |bytes: u64, remark: &str| {
+            if bytes > 0 { format!("{}{remark}", ByteCount(bytes)) } else { String::new() }
+        };
         let lines = [
             ("erasure", state),
             ("held back", obstacle),
             ("coded", savings),
             (
                 "building",
-                size_if_any(report.building_bytes, "; its copies go when a backup of the metadata has its parity"),
+                size_if_any(
+                    report.building_bytes,
+                    "; its copies go when a backup of the metadata has its parity",
+                ),
             ),
             ("leaving", size_if_any(report.leaving_bytes, "; it is getting its copies back")),
             ("waiting", size_if_any(report.waiting_bytes, &waiting_remark)),
@@ -174,7 +191,12 @@ impl ErasureState {
 
 impl OnArgs {
     /// Prints the expected effect of erasure coding, asks for confirmation, and turns it on.
-    async fn turn_on(&self, world: &World, client: &Client, state: &ErasureState) -> Result<(), Failure> {
+    async fn turn_on(
+        &self,
+        world: &World,
+        client: &Client,
+        state: &ErasureState,
+    ) -> Result<(), Failure> {
         let report = &state.report;
         if let Some(shortage) = coding_shortage(&state.nodes) {
             return Err(Failure::new(FailureKind::Refused, shortage)
@@ -183,25 +205,38 @@ impl OnArgs {
 
         let data = ByteCount(report.waiting_bytes + report.building_bytes);
         print(labelled([
-            ("saves", format!("{} of disk space, by coding {data}", ByteCount(report.saving_bytes))),
+            (
+                "saves",
+                format!("{} of disk space, by coding {data}", ByteCount(report.saving_bytes)),
+            ),
             ("survives", report.survival()),
             ("takes", state.duration()),
         ]))?;
         if report.leaving_bytes > 0 {
-            note(format_args!("further {} are getting their copies back first", ByteCount(report.leaving_bytes)));
+            note(format_args!(
+                "further {} are getting their copies back first",
+                ByteCount(report.leaving_bytes)
+            ));
         }
 
         if !report.old_clients.is_empty() && !self.force {
-            let message = format!("clients of 0.1.0 were seen in the last week: {}", report.old_clients.join(", "));
-            return Err(Failure::new(FailureKind::Refused, message)
-                .hint("they cannot read a coded file while one of its disks is away; upgrade them, and use --force"));
+            let message = format!(
+                "clients of 0.1.0 were seen in the last week: {}",
+                report.old_clients.join(", ")
+            );
+            return Err(Failure::new(FailureKind::Refused, message).hint(
+                "they cannot read a coded file while one of its disks is away; upgrade them, and \
+                 use --force",
+            ));
         }
         if self.dry_run {
             return Ok(());
         }
 
         check_can_confirm(self.yes)?;
-        if !self.yes && !confirmed(world, "Replace further copies by parity? [y/N] ".to_owned()).await? {
+        if !self.yes
+            && !confirmed(world, "Replace further copies by parity? [y/N] ".to_owned()).await?
+        {
             return Err(Failure::new(FailureKind::Other, "nothing was changed"));
         }
 
@@ -212,7 +247,10 @@ impl OnArgs {
 }
 
 /// Turns erasure coding off, unless there is too little free space for full replicas.
-async fn turn_off(client: &Client, ErasureState { report, .. }: &ErasureState) -> Result<(), Failure> {
+async fn turn_off(
+    client: &Client,
+    ErasureState { report, .. }: &ErasureState,
+) -> Result<(), Failure> {
     let status = client.admin().status().await?;
     let free_bytes = status.available_bytes.saturating_sub(status.usable.stranded_bytes);
     if report.saved_bytes > free_bytes {

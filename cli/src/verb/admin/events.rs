@@ -56,12 +56,16 @@ impl EventsArgs {
                 loop {
                     let mut events = match client.admin().events(next_number).await {
                         // Once events have arrived, `--follow` keeps polling through an outage.
-                        Err(error) if next_number > 0 && error.kind() == ErrorKind::Unavailable => Vec::new(),
+                        Err(error) if next_number > 0 && error.kind() == ErrorKind::Unavailable => {
+                            Vec::new()
+                        }
                         events => events?,
                     };
                     next_number = events.last().map_or(next_number, |(last, _)| last + 1);
 
-                    events.retain(|(_, event)| node.is_none_or(|node| event.decision.storage_node() == Some(node.id)));
+                    events.retain(|(_, event)| {
+                        node.is_none_or(|node| event.decision.storage_node() == Some(node.id))
+                    });
                     for (number, event) in &events[events.len().saturating_sub(limit)..] {
                         let line = if self.json {
                             json::line(&EventReport::new(*number, event))

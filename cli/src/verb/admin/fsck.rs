@@ -16,11 +16,15 @@ Examples:
   dfs-cli fsck
   dfs-cli fsck --unavailable --json | jq -r '.files[].name'
 
-A copy that is known to be damaged or missing is not live. Exits with code 7 if a chunk has no live copy, otherwise with 10 if one has too few. Misplaced chunks share a failure domain although they need not, and move by themselves. `verify` also reads the bytes.
+A copy that is known to be damaged or missing is not live. Exits with code 7 if a chunk has no \
+     live copy, otherwise with 10 if one has too few. Misplaced chunks share a failure domain \
+     although they need not, and move by themselves. `verify` also reads the bytes.
 
-Older versions, parts and held files count like files. The trash, displaced bytes, open uploads and data abandoned with `give-up` are listed separately, and do not change the exit code.
+Older versions, parts and held files count like files. The trash, displaced bytes, open uploads \
+     and data abandoned with `give-up` are listed separately, and do not change the exit code.
 
-For an administrator, it also recomputes the usage of all directories, and exits with code 7 if a recorded sum differs.";
+For an administrator, it also recomputes the usage of all directories, and exits with code 7 if a \
+     recorded sum differs.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -64,11 +68,15 @@ fn text(check: &MetadataCheck) -> String {
     let copies = count(copies, "live copy", "live copies");
     let unchecked_note = match &check.unchecked_nodes[..] {
         [] => String::new(),
-        nodes => format!("not checked since their start, so copies may be missing: {}\n", nodes.join(", ")),
+        nodes => format!(
+            "not checked since their start, so copies may be missing: {}\n",
+            nodes.join(", ")
+        ),
     };
     let chunks = count(chunks, "chunk", "chunks");
 
     format!(
-        "{table}{truncation_note}checked {chunks} with {copies}: {under_replicated} under-replicated, {unavailable} unavailable, {misplaced} misplaced\n{unchecked_note}"
+        "{table}{truncation_note}checked {chunks} with {copies}: {under_replicated} \
+         under-replicated, {unavailable} unavailable, {misplaced} misplaced\n{unchecked_note}"
     )
 }

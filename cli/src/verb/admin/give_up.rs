@@ -1,4 +1,5 @@
-//! `give-up`: abandons files, versions and other references whose bytes are lost, which clears their alarm.
+//! `give-up`: abandons files, versions and other references whose bytes are lost, which clears
+//! their alarm.
 
 use crate::command::confirmation::{check_can_confirm, confirmed};
 use crate::command::connect::ClusterArgs;
@@ -27,9 +28,14 @@ Examples:
   dfs-cli give-up photos/cat.jpg
   dfs-cli give-up vault/db --version-id 000000000000002a
 
-Use this when the storage nodes that had the only copies of some chunks will not return. It affects only what has a chunk without a copy, or with copies only on dead nodes that are not in maintenance. `status` and `fsck` then no longer fail because of it, and no drain waits for it.
+Use this when the storage nodes that had the only copies of some chunks will not return. It \
+                        affects only what has a chunk without a copy, or with copies only on dead \
+                        nodes that are not in maintenance. `status` and `fsck` then no longer \
+                        fail because of it, and no drain waits for it.
 
-A file or an older version goes to the trash, from where `undelete` restores it if a copy returns. A locked version stays with its other chunks until its lock ends, and can be read again if a copy returns. A part or an open upload is discarded.";
+A file or an older version goes to the trash, from where `undelete` restores it if a copy returns. \
+                        A locked version stays with its other chunks until its lock ends, and can \
+                        be read again if a copy returns. A part or an open upload is discarded.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -76,29 +82,42 @@ impl GiveUpArgs {
 
         run_with_client(
             |world| self.cluster.of(&path)?.client(world),
-            async |world, client| self.give_up(world, client, &path.clone().unwrap_or_default()).await,
+            async |world, client| {
+                self.give_up(world, client, &path.clone().unwrap_or_default()).await
+            },
         )
     }
 
     /// Abandons the lost references at or below `path`.
     ///
-    /// It repeats the search until nothing new turns up, because one search finds only some of the references that share a blob.
-    async fn give_up(&self, world: &World, client: &Client, path: &RemotePath) -> Result<(), Failure> {
+    /// It repeats the search until nothing new turns up, because one search finds only some of the
+    /// references that share a blob.
+    async fn give_up(
+        &self,
+        world: &World,
+        client: &Client,
+        path: &RemotePath,
+    ) -> Result<(), Failure> {
         let mut handled_references = BTreeSet::new();
         let mut refusals = 0;
         let prefix = path.prefix();
 
         loop {
             let is_selected = |reference: &BlobReference| {
-                let matches_path =
-                    path.file() == Some(&reference.name) || reference.name.as_bytes().starts_with(&prefix);
-                let matches_version =
-                    self.version_id.is_none_or(|version| reference.role == ReferenceRole::OlderVersion(version));
+                let matches_path = path.file() == Some(&reference.name)
+                    || reference.name.as_bytes().starts_with(&prefix);
+                let matches_version = self
+                    .version_id
+                    .is_none_or(|version| reference.role == ReferenceRole::OlderVersion(version));
                 matches_path && matches_version && !handled_references.contains(reference)
             };
-            let losses = client.admin().lost_references(SEARCH_RESULTS_MAX, is_selected).await?.ok_or_else(|| {
-                Failure::new(FailureKind::Refused, "this command needs format level 2").hint("see `dfs-cli upgrade`")
-            })?;
+            let losses =
+                client.admin().lost_references(SEARCH_RESULTS_MAX, is_selected).await?.ok_or_else(
+                    || {
+                        Failure::new(FailureKind::Refused, "this command needs format level 2")
+                            .hint("see `dfs-cli upgrade`")
+                    },
+                )?;
 
             if losses.is_empty() {
                 break;
@@ -121,15 +140,24 @@ impl GiveUpArgs {
         }
 
         if refusals > 0 {
-            let message = format!("{} not given up, because a copy may return", count(refusals, "was", "were"));
+            let message = format!(
+                "{} not given up, because a copy may return",
+                count(refusals, "was", "were")
+            );
             return Err(Failure::new(FailureKind::Refused, message)
                 .hint("start its node; or wait until that is dead, and not in maintenance"));
         }
 
         if handled_references.is_empty() {
             if !self.target.all {
-                return Err(Failure::new(FailureKind::NotFound, format_args!("nothing to give up at {path}"))
-                    .hint("`dfs-cli fsck --unavailable` lists what is lost; `dfs-cli verify` finds damage"));
+                return Err(Failure::new(
+                    FailureKind::NotFound,
+                    format_args!("nothing to give up at {path}"),
+                )
+                .hint(
+                    "`dfs-cli fsck --unavailable` lists what is lost; `dfs-cli verify` finds \
+                     damage",
+                ));
             }
             note("nothing to give up");
         }
@@ -142,7 +170,12 @@ impl GiveUpArgs {
         if self.json {
             let name = loss.reference.name.to_string();
             let reference = loss.reference.role.into();
-            return print_lines(&[GiveUpReport { name, reference, unavailable_chunks: loss.chunks, result }]);
+            return print_lines(&[GiveUpReport {
+                name,
+                reference,
+                unavailable_chunks: loss.chunks,
+                result,
+            }]);
         }
 
         print(format_args!("{}; {}\n", line(loss), description.unwrap_or("would be given up")))
@@ -155,7 +188,8 @@ fn line(loss: &LostReference) -> String {
 
 /// Formats the confirmation prompt, which lists the first of the lost references.
 fn question(losses: &[LostReference]) -> String {
-    let lines: String = losses.iter().take(PROMPT_LINES_MAX).map(|loss| line(loss) + "\n").collect();
+    let lines: String =
+        losses.iter().take(PROMPT_LINES_MAX).map(|loss| line(loss) + "\n").collect();
     let remainder = if losses.len() > PROMPT_LINES_MAX {
         format!("and {} more\n", losses.len() - PROMPT_LINES_MAX)
     } else {
@@ -170,8 +204,12 @@ fn describe(fate: ReferenceFate) -> (&'static str, &'static str) {
         ReferenceFate::NotLost => ("not_lost", "not given up"),
         ReferenceFate::Deleted => ("deleted", "given up, and moved to the trash"),
         ReferenceFate::Discarded => ("discarded", "discarded; its client must send it again"),
-        ReferenceFate::Locked => ("locked", "given up; it is locked, so it stays with its other chunks"),
-        ReferenceFate::InSnapshot => ("in_snapshot", "given up; it stays in its snapshots, with its other chunks"),
+        ReferenceFate::Locked => {
+            ("locked", "given up; it is locked, so it stays with its other chunks")
+        }
+        ReferenceFate::InSnapshot => {
+            ("in_snapshot", "given up; it stays in its snapshots, with its other chunks")
+        }
         ReferenceFate::Expires => ("expires", "given up; it goes at its usual time"),
     }
 }

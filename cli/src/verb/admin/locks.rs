@@ -15,9 +15,11 @@ Examples:
   dfs-cli locks
   dfs-cli locks --end 7      release the locks of a mount that hangs
 
-A mount opens a session with its first lock. The session of a dead mount ends by itself, after session_lease_ms.
+A mount opens a session with its first lock. The session of a dead mount ends by itself, after \
+                        session_lease_ms.
 
-When a session ends, the programs that had its locks get I/O errors, and lose what they have not stored. Other programs go on.";
+When a session ends, the programs that had its locks get I/O errors, and lose what they have not \
+                        stored. Other programs go on.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -51,7 +53,11 @@ impl LocksArgs {
     async fn list(&self, client: &Client) -> Result<(), Failure> {
         let mut reports = Vec::new();
         for session in client.sessions().list().await? {
-            let claims = if session.files > 0 { client.sessions().claims(session.id).await? } else { Vec::new() };
+            let claims = if session.files > 0 {
+                client.sessions().claims(session.id).await?
+            } else {
+                Vec::new()
+            };
             reports.push(SessionReport::new(session, claims));
         }
 
@@ -67,17 +73,25 @@ impl LocksArgs {
 
     /// Ends the session `id` after a confirmation, which releases its locks.
     async fn end(&self, world: &World, client: &Client, id: SessionId) -> Result<(), Failure> {
-        let Some(session) = client.sessions().list().await?.into_iter().find(|session| session.id == id) else {
-            // The session may have expired. End it anyway, so that its mount cannot reclaim the locks.
+        let Some(session) =
+            client.sessions().list().await?.into_iter().find(|session| session.id == id)
+        else {
+            // The session may have expired. End it anyway, so that its mount cannot reclaim the
+            // locks.
             client.sessions().end(id).await?;
-            return Err(Failure::new(FailureKind::NotFound, format_args!("there is no session {id}"))
-                .hint("see `dfs-cli locks`; if it has expired, its locks can no longer return"));
+            return Err(Failure::new(
+                FailureKind::NotFound,
+                format_args!("there is no session {id}"),
+            )
+            .hint("see `dfs-cli locks`; if it has expired, its locks can no longer return"));
         };
 
         let label = session.label.escape_debug();
         let files = count(session.files.into(), "file", "files");
-        let question =
-            format!("end session {id} of {label}, which locks or holds {files}? Its programs get I/O errors. [y/N] ");
+        let question = format!(
+            "end session {id} of {label}, which locks or holds {files}? Its programs get I/O \
+             errors. [y/N] "
+        );
         if !self.yes && !confirmed(world, question).await? {
             return Err(Failure::new(FailureKind::Other, "the session was not ended"));
         }
@@ -104,7 +118,15 @@ fn table(sessions: &[SessionReport]) -> Table<7> {
             }
             for lock in &file.locks {
                 let lock_type = format!("{} {}", lock.mode, lock.kind);
-                table.row([session, user, &label, &lock.process, &lock_type, &byte_range(lock), &name]);
+                table.row([
+                    session,
+                    user,
+                    &label,
+                    &lock.process,
+                    &lock_type,
+                    &byte_range(lock),
+                    &name,
+                ]);
             }
         }
     }
@@ -132,9 +154,16 @@ mod tests {
         let user = "alice".to_owned();
         let label = "web\n:/mnt".to_owned();
         let session = SessionInfo { id: SessionId(7), user, label, opened: FileTime(0), files: 2 };
-        let lock = Lock { kind: LockKind::Record, mode: LockMode::Shared, range: 5..8, process: 41 };
-        let locks = vec![lock.clone(), Lock { kind: LockKind::Flock, range: Lock::WHOLE_FILE, ..lock }];
-        let locked_file = ClaimInfo { inode: InodeId(2), name: FileName::new("db").unwrap(), is_linked: true, locks };
+        let lock =
+            Lock { kind: LockKind::Record, mode: LockMode::Shared, range: 5..8, process: 41 };
+        let locks =
+            vec![lock.clone(), Lock { kind: LockKind::Flock, range: Lock::WHOLE_FILE, ..lock }];
+        let locked_file = ClaimInfo {
+            inode: InodeId(2),
+            name: FileName::new("db").unwrap(),
+            is_linked: true,
+            locks,
+        };
         let held_file = ClaimInfo { is_linked: false, locks: Vec::new(), ..locked_file.clone() };
 
         let report = SessionReport::new(session, vec![locked_file, held_file]);

@@ -20,19 +20,25 @@ Examples:
   dfs-cli meta backup metadata.backup
   dfs-cli meta recover --dry-run
 
-Machines that run the service join with `dfs-cli invite metadata`, and leave with `dfs-cli leave`. A metadata node whose disk was replaced needs `dfs-cli disks replace`, or a start with --join.";
+Machines that run the service join with `dfs-cli invite metadata`, and leave with `dfs-cli leave`. \
+                        A metadata node whose disk was replaced needs `dfs-cli disks replace`, or \
+                        a start with --join.";
 
 const ADD_EXAMPLES: &str = "\
 Example:
   dfs-cli meta add metadata-4 10.0.0.9:7001
 
-Start the new node first: dfs-cli node metadata --config FILE --join. Use an odd number of metadata nodes: three survive the failure of one, five the failure of two.";
+Start the new node first: dfs-cli node metadata --config FILE --join. Use an odd number of \
+                            metadata nodes: three survive the failure of one, five the failure of \
+                            two.";
 
 const REMOVE_EXAMPLES: &str = "\
 Example:
   dfs-cli meta remove metadata-1
 
-The node keeps its data, and its number is barred until `dfs-cli meta add`. Stop its process afterwards. If the machine is no longer trusted, also run `dfs-cli certs revoke`.";
+The node keeps its data, and its number is barred until `dfs-cli meta add`. Stop its process \
+                               afterwards. If the machine is no longer trusted, also run `dfs-cli \
+                               certs revoke`.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]

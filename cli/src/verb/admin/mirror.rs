@@ -28,13 +28,16 @@ Examples:
   dfs-cli mirror demote projects                   a planned switch: at the source, and then
   dfs-cli mirror promote projects                  at the target; --force if the source is gone
 
-The copy is read-only. Its last complete state is DIRECTORY/.snapshots/latest. docs/MIRROR.md has the runbooks.";
+The copy is read-only. Its last complete state is DIRECTORY/.snapshots/latest. docs/MIRROR.md has \
+                        the runbooks.";
 
 const CONFIRM_HELP: &str = "\
 Example:
   dfs-cli mirror confirm projects
 
-A backup of the metadata has the roles of its time. Confirm only if the sites have not switched since. Otherwise use `dfs-cli mirror promote --force` at the site that is written to, and `dfs-cli mirror add` at the other.";
+A backup of the metadata has the roles of its time. Confirm only if the sites have not switched \
+                            since. Otherwise use `dfs-cli mirror promote --force` at the site \
+                            that is written to, and `dfs-cli mirror add` at the other.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -75,9 +78,8 @@ enum MirrorVerb {
     #[command(after_help = CONFIRM_HELP)]
     Confirm(DirectoryArgs),
     /// End a mirror at this site; its files stay
-    #[command(
-        after_help = "Example:\n  dfs-cli mirror remove projects\n\nRun it at both sites. A target becomes writable."
-    )]
+    #[command(after_help = "Example:\n  dfs-cli mirror remove projects\n\nRun it at both sites. \
+                            A target becomes writable.")]
     Remove(ConfirmedArgs),
 }
 
@@ -138,9 +140,9 @@ struct ConfirmedArgs {
 impl MirrorArgs {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
-            MirrorVerb::Allow(arguments) => {
-                arguments.place.run(async |_, client, mirrors| arguments.allow(client, mirrors).await)
-            }
+            MirrorVerb::Allow(arguments) => arguments
+                .place
+                .run(async |_, client, mirrors| arguments.allow(client, mirrors).await),
             MirrorVerb::Add(arguments) => arguments.run(),
             MirrorVerb::Status(arguments) => arguments.run(),
             MirrorVerb::Set(arguments) => {
@@ -151,23 +153,28 @@ impl MirrorArgs {
             MirrorVerb::Confirm(arguments) => arguments.apply(MirrorChange::Confirm),
             MirrorVerb::Verify(arguments) => arguments.run(),
             MirrorVerb::Resync(arguments) => arguments.run(),
-            MirrorVerb::Demote(arguments) => {
-                arguments.place.run(async |world, client, mirrors| arguments.demote(world, client, mirrors).await)
-            }
+            MirrorVerb::Demote(arguments) => arguments
+                .place
+                .run(async |world, client, mirrors| arguments.demote(world, client, mirrors).await),
             MirrorVerb::Promote(arguments) => arguments.run(),
-            MirrorVerb::Remove(arguments) => {
-                arguments.place.run(async |world, _, mirrors| arguments.remove(world, mirrors).await)
-            }
+            MirrorVerb::Remove(arguments) => arguments
+                .place
+                .run(async |world, _, mirrors| arguments.remove(world, mirrors).await),
         }
     }
 }
 
 impl DirectoryArgs {
     /// Connects to the directory's cluster, and runs `command` on the directory's mirror.
-    fn run<T>(&self, command: impl AsyncFnOnce(&World, &Client, &Mirrors) -> Result<T, Failure>) -> Result<T, Failure> {
+    fn run<T>(
+        &self,
+        command: impl AsyncFnOnce(&World, &Client, &Mirrors) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         run_with_client(
             |world| self.cluster.of([&self.directory])?.client(world),
-            async |world, client| command(world, client, &client.mirrors(self.directory.name.clone())).await,
+            async |world, client| {
+                command(world, client, &client.mirrors(self.directory.name.clone())).await
+            },
         )
     }
 
@@ -190,14 +197,21 @@ impl AllowArgs {
         }
 
         mirrors.allow(&self.site).await?;
-        let invitation = client.joining().invite(InvitedRole::User(self.site.clone()), self.uses, self.time).await?;
+        let invitation = client
+            .joining()
+            .invite(InvitedRole::User(self.site.clone()), self.uses, self.time)
+            .await?;
         print(invitation.reveal() + "\n")?;
 
         let site = &self.site;
         let directory = &self.place.directory;
         let time = span(self.time);
-        note(format_args!("{site} can read {directory}, and nothing else; hand the invitation over in private"));
-        note(format_args!("within {time}, run on a machine there: dfs-cli mirror add DIRECTORY --from INVITATION"));
+        note(format_args!(
+            "{site} can read {directory}, and nothing else; hand the invitation over in private"
+        ));
+        note(format_args!(
+            "within {time}, run on a machine there: dfs-cli mirror add DIRECTORY --from INVITATION"
+        ));
         Ok(())
     }
 }
@@ -208,7 +222,8 @@ impl StatusArgs {
             Some(path) => Ok(vec![client.mirrors(path.name.clone()).show().await?]),
             None => Ok(client.tree().mirrors().await?),
         };
-        let mut statuses = run_with_client(|world| self.cluster.of(&self.directory)?.client(world), fetch)?;
+        let mut statuses =
+            run_with_client(|world| self.cluster.of(&self.directory)?.client(world), fetch)?;
         statuses.retain(|status| status.mirror.is_some());
 
         match (&self.directory, &statuses[..]) {
@@ -219,7 +234,8 @@ impl StatusArgs {
                 Ok(())
             }
             _ => {
-                let sections: Vec<String> = statuses.iter().map(|status| labelled(mirror_details(status))).collect();
+                let sections: Vec<String> =
+                    statuses.iter().map(|status| labelled(mirror_details(status))).collect();
                 print(sections.join("\n"))
             }
         }
@@ -237,11 +253,20 @@ impl ConfirmedArgs {
     async fn confirm(&self, world: &World, question: &str) -> Result<(), Failure> {
         check_can_confirm(self.yes)?;
         let is_confirmed = self.yes || confirmed(world, format!("{question}? [y/N] ")).await?;
-        if is_confirmed { Ok(()) } else { Err(Failure::new(FailureKind::Other, "nothing was changed")) }
+        if is_confirmed {
+            Ok(())
+        } else {
+            Err(Failure::new(FailureKind::Other, "nothing was changed"))
+        }
     }
 
     /// Makes the source directory read-only, as the first step of a planned switch.
-    async fn demote(&self, world: &World, client: &Client, mirrors: &Mirrors) -> Result<(), Failure> {
+    async fn demote(
+        &self,
+        world: &World,
+        client: &Client,
+        mirrors: &Mirrors,
+    ) -> Result<(), Failure> {
         let directory = &self.place.directory;
         let status = mirrors.show().await?;
         if status.mirror.is_none() || status.target().is_some() {
@@ -252,19 +277,29 @@ impl ConfirmedArgs {
         let mut is_used = false;
         for session in client.sessions().list().await? {
             let claims = client.sessions().claims(session.id).await?;
-            if let Some(claim) = claims.iter().find(|claim| claim.name.as_bytes().starts_with(&directory.prefix())) {
+            if let Some(claim) =
+                claims.iter().find(|claim| claim.name.as_bytes().starts_with(&directory.prefix()))
+            {
                 let label = session.label.escape_debug();
-                note(format_args!("the mount {label} of {} locks or holds {}", session.user, claim.name));
+                note(format_args!(
+                    "the mount {label} of {} locks or holds {}",
+                    session.user, claim.name
+                ));
                 is_used = true;
             }
         }
         if is_used {
-            self.confirm(world, "its programs will get EROFS, also for writes that they have not synced; demote")
-                .await?;
+            self.confirm(
+                world,
+                "its programs will get EROFS, also for writes that they have not synced; demote",
+            )
+            .await?;
         }
 
         mirrors.change(MirrorChange::Demote).await?;
-        note(format_args!("{directory} is read-only; now run at the other site: dfs-cli mirror promote DIRECTORY"));
+        note(format_args!(
+            "{directory} is read-only; now run at the other site: dfs-cli mirror promote DIRECTORY"
+        ));
         Ok(())
     }
 
@@ -284,7 +319,9 @@ impl ConfirmedArgs {
         self.confirm(world, &format!("end the mirror of {directory}, and {effect}")).await?;
 
         mirrors.remove().await?;
-        note(format_args!("{directory} is an ordinary directory; run the same command at the other site"));
+        note(format_args!(
+            "{directory} is an ordinary directory; run the same command at the other site"
+        ));
         Ok(())
     }
 }

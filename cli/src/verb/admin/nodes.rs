@@ -64,14 +64,22 @@ impl NodesArgs {
                 let nodes = match client.admin().nodes().await {
                     Ok(nodes) => nodes,
                     Err(error) => {
-                        let show = |state: &Leaderless| show(self.json, || state.report(), || leaderless::table(state));
+                        let show = |state: &Leaderless| {
+                            show(self.json, || state.report(), || leaderless::table(state))
+                        };
                         return Err(leaderless::explain(client, error, show).await);
                     }
                 };
 
                 if let Some(choice) = &self.node {
-                    let detail = NodeDetail::fetch(client, &nodes, client.admin().resolve(choice).await?).await?;
-                    return show(self.json, || detail.report(), || crate::view::table::labelled(detail.lines()));
+                    let detail =
+                        NodeDetail::fetch(client, &nodes, client.admin().resolve(choice).await?)
+                            .await?;
+                    return show(
+                        self.json,
+                        || detail.report(),
+                        || crate::view::table::labelled(detail.lines()),
+                    );
                 }
 
                 let members = client.admin().describe_members(&nodes.metadata).await;
@@ -88,12 +96,17 @@ fn tables(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
 
     let metadata = metadata_table(nodes);
     let storage = storage_table(&by_host);
-    let gateways = if nodes.gateways.is_empty() { String::new() } else { format!("{}\n", gateway_table(nodes)) };
+    let gateways = if nodes.gateways.is_empty() {
+        String::new()
+    } else {
+        format!("{}\n", gateway_table(nodes))
+    };
     format!("{metadata}\n{storage}\n{gateways}{}{}", hosts(&by_host), versions(nodes, members))
 }
 
 fn metadata_table(nodes: &ClusterNodes) -> Table<7> {
-    let mut table = Table::new(["METADATA", "ADDRESS", "ROLE", ">TERM", ">LOG INDEX", "LAST CONTACT", "HOST"]);
+    let mut table =
+        Table::new(["METADATA", "ADDRESS", "ROLE", ">TERM", ">LOG INDEX", "LAST CONTACT", "HOST"]);
     for node in &nodes.metadata {
         let MetadataNodeInfo { address, leads, term, matched, silent_ms, .. } = node;
         let role = words::member_role(node);
@@ -113,8 +126,16 @@ fn metadata_table(nodes: &ClusterNodes) -> Table<7> {
 }
 
 fn storage_table(nodes: &[&StorageNodeInfo]) -> Table<8> {
-    let mut table =
-        Table::new(["STORAGE", "ADDRESS", "STATE", ">INCARNATION", ">USED", ">FREE", ">PENDING", "LOCATION"]);
+    let mut table = Table::new([
+        "STORAGE",
+        "ADDRESS",
+        "STATE",
+        ">INCARNATION",
+        ">USED",
+        ">FREE",
+        ">PENDING",
+        "LOCATION",
+    ]);
     for node in nodes {
         table.row([
             &NodeName::storage(node.address.node),
@@ -151,9 +172,16 @@ fn hosts(nodes: &[&StorageNodeInfo]) -> String {
     let mut table = Table::new(["HOST", "DISKS ALIVE", ">USED", ">FREE"]);
     for disks in &hosts {
         let live_disks = || disks.iter().filter(|disk| disk.health == Health::Alive);
-        let sum = |bytes: fn(StorageLoad) -> u64| ByteCount(live_disks().filter_map(|disk| disk.load).map(bytes).sum());
+        let sum = |bytes: fn(StorageLoad) -> u64| {
+            ByteCount(live_disks().filter_map(|disk| disk.load).map(bytes).sum())
+        };
         let state = format!("{} of {}", live_disks().count(), disks.len());
-        table.row([&disks[0].location, &state, &sum(|load| load.chunk_bytes), &sum(|load| load.available_bytes)]);
+        table.row([
+            &disks[0].location,
+            &state,
+            &sum(|load| load.chunk_bytes),
+            &sum(|load| load.available_bytes),
+        ]);
     }
 
     let is_informative = hosts.len() > 1 && hosts.len() < nodes.len();
@@ -163,8 +191,10 @@ fn hosts(nodes: &[&StorageNodeInfo]) -> String {
 /// Formats a table of the versions that the nodes run. It has one row, except during an upgrade.
 fn versions(nodes: &ClusterNodes, members: &MemberDescriptions) -> String {
     let metadata = nodes.metadata.iter().map(|node| node.address.node);
-    let metadata = metadata.map(|node| (members.get(&node).map(|member| member.build), NodeName::metadata(node)));
-    let storage = nodes.storage.iter().map(|node| (Some(node.build), NodeName::storage(node.address.node)));
+    let metadata = metadata
+        .map(|node| (members.get(&node).map(|member| member.build), NodeName::metadata(node)));
+    let storage =
+        nodes.storage.iter().map(|node| (Some(node.build), NodeName::storage(node.address.node)));
 
     let mut builds = BTreeMap::<_, Vec<NodeName>>::new();
     for (build, name) in metadata.chain(storage) {
@@ -195,11 +225,18 @@ pub mod tests {
             refuses_chunks: true,
             ..StorageLoad::default()
         };
-        let read_only_node =
-            StorageNodeInfo { health: Health::Alive, silent_ms: Some(1200), load: Some(load), ..storage_node(3) };
+        let read_only_node = StorageNodeInfo {
+            health: Health::Alive,
+            silent_ms: Some(1200),
+            load: Some(load),
+            ..storage_node(3)
+        };
         let metadata = vec![metadata_node(1, true, None), metadata_node(2, false, Some(1200))];
-        let nodes =
-            ClusterNodes { gateways: Default::default(), metadata, storage: vec![storage_node(2), read_only_node] };
+        let nodes = ClusterNodes {
+            gateways: Default::default(),
+            metadata,
+            storage: vec![storage_node(2), read_only_node],
+        };
 
         assert_eq!(
             tables(&nodes, &MemberDescriptions::new()),

@@ -48,7 +48,13 @@ impl RebalanceArgs {
                     let Some(load) = node.load else { continue };
                     let name = NodeName::storage(node.address.node);
                     let state = words::storage_state(&node);
-                    table.row([&name, &words::place(&node), &state, &ByteCount(load.chunk_bytes), &words::fill(&load)]);
+                    table.row([
+                        &name,
+                        &words::place(&node),
+                        &state,
+                        &ByteCount(load.chunk_bytes),
+                        &words::fill(&load),
+                    ]);
                 }
                 print(table)
             },
@@ -81,7 +87,10 @@ async fn follow(client: &Client) -> Result<(), Failure> {
                 0 => Ok(()),
                 chunks => Err(Failure::new(
                     FailureKind::Incomplete,
-                    format_args!("{} misplaced, and cannot move now", count(chunks, "chunk is", "chunks are")),
+                    format_args!(
+                        "{} misplaced, and cannot move now",
+                        count(chunks, "chunk is", "chunks are")
+                    ),
                 )
                 .hint("`dfs-cli fsck` lists the files, and `dfs-cli why FILE` the reasons")),
             };

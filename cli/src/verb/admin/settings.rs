@@ -6,7 +6,9 @@ use crate::view::output::{note, show};
 use clap::{Args, Subcommand};
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::report::SettingsReport;
-use dfs_core::settings::{CLUSTER_SETTINGS, ClusterSettings, SettingChange, SettingKey, write_quorum};
+use dfs_core::settings::{
+    CLUSTER_SETTINGS, ClusterSettings, SettingChange, SettingKey, write_quorum,
+};
 use std::collections::BTreeSet;
 
 const EXAMPLES: &str = "\
@@ -79,7 +81,8 @@ impl SettingsArgs {
                 run_with_client(
                     |world| cluster.client(world),
                     async |_, client| {
-                        let replication = changes.iter().find(|change| change.key == SettingKey::Replication);
+                        let replication =
+                            changes.iter().find(|change| change.key == SettingKey::Replication);
                         if !force && let Some(replication) = replication {
                             client.admin().check_zones(replication.value).await?;
                         }
@@ -87,7 +90,10 @@ impl SettingsArgs {
                         let settings = client.admin().change_settings(changes.clone()).await?;
                         if !quiet {
                             for SettingChange { key, .. } in &changes {
-                                note(format_args!("{key} = {}", key.setting().shown(settings.get(*key))));
+                                note(format_args!(
+                                    "{key} = {}",
+                                    key.setting().shown(settings.get(*key))
+                                ));
                             }
                         }
                         Ok(())
@@ -102,7 +108,9 @@ impl SettingsArgs {
 fn check_unique(changes: &[SettingChange]) -> Result<(), Failure> {
     let mut keys = BTreeSet::new();
     match changes.iter().find(|change| !keys.insert(change.key)) {
-        Some(change) => Err(Failure::new(FailureKind::Usage, format_args!("{} is given twice", change.key))),
+        Some(change) => {
+            Err(Failure::new(FailureKind::Usage, format_args!("{} is given twice", change.key)))
+        }
         None => Ok(()),
     }
 }
@@ -119,7 +127,9 @@ fn screen(settings: &ClusterSettings) -> String {
 
     let replicas = settings.replication;
     let quorum = write_quorum(settings.replication);
-    text + &format!("\nAn upload succeeds once {quorum} of {replicas} copies of every chunk are durable.\n")
+    text + &format!(
+        "\nAn upload succeeds once {quorum} of {replicas} copies of every chunk are durable.\n"
+    )
 }
 
 #[cfg(test)]
@@ -134,14 +144,16 @@ mod tests {
             let name = setting.name;
             let about = setting.about;
             let bounds = setting.bounds();
-            let row = format!("| `{name}` | {} | {bounds} | {about} |", setting.shown(setting.default()));
+            let row =
+                format!("| `{name}` | {} | {bounds} | {about} |", setting.shown(setting.default()));
             assert!(manual.contains(&row), "docs/REFERENCE.md lacks: {row}");
         }
     }
 
     #[test]
     fn values_are_shown_with_their_units_beside_their_defaults() {
-        let settings = ClusterSettings { replication: 2, dead_after_ms: 90_000, ..ClusterSettings::default() };
+        let settings =
+            ClusterSettings { replication: 2, dead_after_ms: 90_000, ..ClusterSettings::default() };
         let screen = screen(&settings);
         assert!(screen.contains("dead_after_ms = 90 s (default: 30 s)\n"), "{screen}");
         assert!(screen.contains("2 of 2 copies"), "{screen}");
@@ -154,7 +166,8 @@ mod tests {
 
     #[test]
     fn a_setting_is_named_once() {
-        let changes = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<_>>();
+        let changes =
+            |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect::<Vec<_>>();
         assert!(check_unique(&changes(&["replication=1", "dead_after_ms=1min"])).is_ok());
 
         let failure = check_unique(&changes(&["replication=1", "replication=2"])).unwrap_err();

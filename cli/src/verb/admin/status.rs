@@ -25,14 +25,16 @@ Examples:
   dfs-cli status --json | jq -r .verdict
 
 The verdict is one of:
-  healthy       uploads work, a recent backup exists, and every chunk has its copies, on several hosts if there are any
+  healthy       uploads work, a recent backup exists, and every chunk has its copies, on several \
+                        hosts if there are any
   degraded      redundancy or a safeguard is reduced, or was not checked yet
   data at risk  some data cannot be read, or one more failure can lose it
   unavailable   the cluster serves no requests, or accepts no uploads
 
 Without a metadata leader it shows what the metadata nodes know, and exits with code 5.
 
-With --check the exit codes are those of Nagios plugins instead of the usual ones: 0 healthy, 1 degraded, 2 data at risk or unavailable, 3 the check itself failed.";
+With --check the exit codes are those of Nagios plugins instead of the usual ones: 0 healthy, 1 \
+                        degraded, 2 data at risk or unavailable, 3 the check itself failed.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -66,7 +68,9 @@ impl StatusArgs {
         let print_result = print(if self.json { status.json() } else { status.screen() });
         match status.state {
             ClusterState::Led { .. } => print_result,
-            ClusterState::Leaderless(_, failure) | ClusterState::Unreachable(failure) => Err(failure),
+            ClusterState::Leaderless(_, failure) | ClusterState::Unreachable(failure) => {
+                Err(failure)
+            }
         }
     }
 
@@ -78,7 +82,9 @@ impl StatusArgs {
 
         match client.admin().nodes().await {
             Ok(nodes) => show(&client.admin().node_reports(&nodes).await),
-            Err(error) => Err(leaderless::explain(client, error, |state| show(&state.members)).await),
+            Err(error) => {
+                Err(leaderless::explain(client, error, |state| show(&state.members)).await)
+            }
         }
     }
 }
@@ -110,7 +116,9 @@ impl Status {
     async fn fetch(world: &World, client: &Client) -> Result<Status, Failure> {
         let error = match Status::ask_leader(world, client).await {
             Ok(status) => return Ok(status),
-            Err(error @ (ClientError::Unavailable { .. } | ClientError::Unreachable { .. })) => error,
+            Err(error @ (ClientError::Unavailable { .. } | ClientError::Unreachable { .. })) => {
+                error
+            }
             Err(error) => return Err(error.into()),
         };
 
@@ -125,17 +133,26 @@ impl Status {
             });
         }
 
-        Ok(Status { diagnosis: Diagnosis::unreachable(&error), state: ClusterState::Unreachable(error.into()) })
+        Ok(Status {
+            diagnosis: Diagnosis::unreachable(&error),
+            state: ClusterState::Unreachable(error.into()),
+        })
     }
 
     async fn ask_leader(world: &World, client: &Client) -> Result<Status, ClientError> {
         let admin = client.admin();
-        let (summary, nodes, settings) = tokio::try_join!(admin.status(), admin.nodes(), admin.settings())?;
+        let (summary, nodes, settings) =
+            tokio::try_join!(admin.status(), admin.nodes(), admin.settings())?;
         let members = admin.describe_members(&nodes.metadata).await;
 
         let authority_expiry = admin.authority_expires();
         let now = world.wall_clock.now();
-        let diagnosis = Diagnosis::with_certificates(&summary, authority_expiry, nodes.certificates(&members), now);
+        let diagnosis = Diagnosis::with_certificates(
+            &summary,
+            authority_expiry,
+            nodes.certificates(&members),
+            now,
+        );
 
         Ok(Status {
             diagnosis,
@@ -147,7 +164,9 @@ impl Status {
     fn screen(&self) -> String {
         let verdict = verdict::screen(&self.diagnosis);
         match &self.state {
-            ClusterState::Led { summary, listen_ms } => verdict + "\n" + &labelled(figures::all(summary, *listen_ms)),
+            ClusterState::Led { summary, listen_ms } => {
+                verdict + "\n" + &labelled(figures::all(summary, *listen_ms))
+            }
             ClusterState::Leaderless(members, _) => verdict + "\n" + &leaderless::screen(members),
             ClusterState::Unreachable(_) => verdict,
         }
@@ -155,7 +174,9 @@ impl Status {
 
     fn json(&self) -> String {
         let text = match &self.state {
-            ClusterState::Led { summary, .. } => json::indented(&StatusReport::new(summary, &self.diagnosis)),
+            ClusterState::Led { summary, .. } => {
+                json::indented(&StatusReport::new(summary, &self.diagnosis))
+            }
             ClusterState::Leaderless(members, _) => json::indented(&members.report()),
             ClusterState::Unreachable(_) => json::indented(&DiagnosisReport::from(&self.diagnosis)),
         };

@@ -28,7 +28,9 @@ Examples:
   dfs-cli top
   dfs-cli top --count 1 > now.txt
 
-q quits, p pauses, and j and k scroll. c, m, i, o and r sort by CPU, memory, input, output and requests, and n by name. Requests that take more than a second count as slow.";
+q quits, p pauses, and j and k scroll. c, m, i, o and r sort by CPU, memory, input, output and \
+                        requests, and n by name. Requests that take more than a second count as \
+                        slow.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -51,7 +53,8 @@ impl TopArgs {
         run_with_client(
             |world| self.cluster.status_client(world),
             async |world, client| {
-                let keyboard = if std::io::stdout().is_terminal() { Keyboard::open() } else { None };
+                let keyboard =
+                    if std::io::stdout().is_terminal() { Keyboard::open() } else { None };
                 let screen = RefCell::new(Screen::default());
 
                 tokio::select! {
@@ -78,7 +81,9 @@ impl TopArgs {
             sleep(if number == 0 { self.interval / 4 } else { self.interval }).await;
             let Reading { head, nodes } = match measure(client, &mut samples).await {
                 // Without `--count`, show the error and keep running.
-                Err(error) if self.count.is_none() => Reading { head: format!("{error}\n"), nodes: Vec::new() },
+                Err(error) if self.count.is_none() => {
+                    Reading { head: format!("{error}\n"), nodes: Vec::new() }
+                }
                 reading => reading?,
             };
 
@@ -91,7 +96,11 @@ impl TopArgs {
 }
 
 /// Handles key presses and redraws the screen. Returns when the user presses `q`.
-async fn follow_keys(world: &World, keyboard: Option<&Keyboard>, screen: &RefCell<Screen>) -> Result<(), Failure> {
+async fn follow_keys(
+    world: &World,
+    keyboard: Option<&Keyboard>,
+    screen: &RefCell<Screen>,
+) -> Result<(), Failure> {
     while let Some(keyboard) = keyboard
         && let Some(key) = keyboard.key(world).await
     {
@@ -122,8 +131,11 @@ fn draw(screen: &Screen, takes_keys: bool) -> Result<(), Failure> {
 
 /// Queries all nodes, computes their rates since `samples`, and updates `samples`.
 async fn measure(client: &Client, samples: &mut Samples) -> Result<Reading, ClientError> {
-    let (summary, nodes, settings) =
-        tokio::try_join!(client.admin().status(), client.admin().nodes(), client.admin().settings())?;
+    let (summary, nodes, settings) = tokio::try_join!(
+        client.admin().status(),
+        client.admin().nodes(),
+        client.admin().settings()
+    )?;
 
     // List the states in the order of `node_reports`: metadata nodes first.
     let roles = nodes.metadata.iter().map(|node| words::member_role(node).to_owned());
@@ -138,8 +150,10 @@ async fn measure(client: &Client, samples: &mut Samples) -> Result<Reading, Clie
             continue;
         };
 
-        // Discard the previous sample if the node restarted, because its counters began at zero again.
-        let previous = samples.remove(&name).filter(|previous| previous.uptime_ms < sample.uptime_ms);
+        // Discard the previous sample if the node restarted, because its counters began at zero
+        // again.
+        let previous =
+            samples.remove(&name).filter(|previous| previous.uptime_ms < sample.uptime_ms);
         let growth = |counter: &dyn Fn(&NodeDescription) -> u64| {
             counter(&sample).saturating_sub(previous.as_ref().map_or(0, counter))
         };
@@ -159,7 +173,10 @@ async fn measure(client: &Client, samples: &mut Samples) -> Result<Reading, Clie
 
         for RequestCount { method, .. } in &sample.requests {
             let slow_count = growth(&|node| {
-                node.requests.iter().find(|requests| requests.method == *method).map_or(0, |requests| requests.slow)
+                node.requests
+                    .iter()
+                    .find(|requests| requests.method == *method)
+                    .map_or(0, |requests| requests.slow)
             });
             if slow_count > 0 {
                 slow_requests.push(format!("{slow_count} {method} on {name}"));
@@ -174,13 +191,20 @@ async fn measure(client: &Client, samples: &mut Samples) -> Result<Reading, Clie
 
 /// Formats the cluster-wide lines above the table of nodes.
 fn header(summary: &ClusterSummary, dead_after_ms: u64, slow_requests: &[String]) -> String {
-    let files =
-        format!("{}, {}; {} free", summary.files, ByteCount(summary.file_bytes), ByteCount(summary.available_bytes));
+    let files = format!(
+        "{}, {}; {} free",
+        summary.files,
+        ByteCount(summary.file_bytes),
+        ByteCount(summary.available_bytes)
+    );
     let lines = [
         ("files", files),
         ("repair", figures::repair(&summary.repair, summary.pending_copies, dead_after_ms)),
         ("balance", words::balance_progress(&summary.repair)),
-        ("slow", if slow_requests.is_empty() { "none".to_owned() } else { slow_requests.join(", ") }),
+        (
+            "slow",
+            if slow_requests.is_empty() { "none".to_owned() } else { slow_requests.join(", ") },
+        ),
     ];
 
     let erasure_line = summary.coding.map(|totals| ("erasure", coding_line(totals)));

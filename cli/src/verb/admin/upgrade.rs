@@ -20,7 +20,8 @@ Examples:
   dfs-cli upgrade status
   dfs-cli upgrade finalize
 
-Restart the nodes with the new release, one at a time. The cluster keeps its formats, so you can go back until you finalize.";
+Restart the nodes with the new release, one at a time. The cluster keeps its formats, so you can \
+                        go back until you finalize.";
 
 const STATUS_EXAMPLES: &str = "\
 Examples:
@@ -32,7 +33,8 @@ Examples:
   dfs-cli upgrade finalize
   dfs-cli upgrade finalize --backup /srv/backups/before-upgrade.backup
 
-It first takes a Raft snapshot and a backup of the metadata. Afterwards, nodes of the earlier release no longer start; its clients keep working.";
+It first takes a Raft snapshot and a backup of the metadata. Afterwards, nodes of the earlier \
+                                 release no longer start; its clients keep working.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -94,14 +96,22 @@ async fn finalize(world: &World, client: &Client, backup: Option<PathBuf>) -> Re
 
     let outdated_nodes = status.lacking();
     if !outdated_nodes.is_empty() {
-        let message = format!("format level {next_level} is not known to be supported by {}", names(&outdated_nodes));
+        let message = format!(
+            "format level {next_level} is not known to be supported by {}",
+            names(&outdated_nodes)
+        );
         return Err(Failure::new(FailureKind::Refused, message)
             .hint("start them with the new release, or remove them from the cluster"));
     }
 
     note("taking a Raft snapshot of the metadata");
     client.admin().take_raft_snapshot().await?;
-    back_up(world, client, &backup.unwrap_or_else(|| format!("before-level-{next_level}.backup").into())).await?;
+    back_up(
+        world,
+        client,
+        &backup.unwrap_or_else(|| format!("before-level-{next_level}.backup").into()),
+    )
+    .await?;
 
     client.admin().raise_level(next_level).await?;
     note(format_args!("the cluster has format level {next_level}"));
@@ -126,9 +136,14 @@ fn screen(status: &UpgradeStatus) -> String {
     let advice = match (status.next_level(), status.lacking()) {
         (None, _) => "No node supports a higher one.".to_owned(),
         (Some(next), outdated_nodes) if outdated_nodes.is_empty() => {
-            format!("All nodes support level {next}. You can go back until you run: dfs-cli upgrade finalize")
+            format!(
+                "All nodes support level {next}. You can go back until you run: dfs-cli upgrade \
+                 finalize"
+            )
         }
-        (Some(next), outdated_nodes) => format!("Level {next} needs the new release on {}.", names(&outdated_nodes)),
+        (Some(next), outdated_nodes) => {
+            format!("Level {next} needs the new release on {}.", names(&outdated_nodes))
+        }
     };
     format!("{table}\nThe cluster has format level {}.\n{advice}\n", status.level)
 }

@@ -16,7 +16,8 @@ use dfs_core::wire::metadata::ExplainChunks;
 
 const EXAMPLES: &str = "\
 Examples:
-  dfs-cli why photos/cat.jpg      the chunk of the file that is in the worst state, and its older versions that lack copies
+  dfs-cli why photos/cat.jpg      the chunk of the file that is in the worst state, and its older \
+                        versions that lack copies
   dfs-cli why 17:3                a chunk as BLOB:INDEX, as in `stat -v`, errors and logs
   dfs-cli why h4:/mnt/disk1       a storage node, also as storage-2";
 
@@ -24,7 +25,11 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub struct WhyArgs {
     /// File, chunk or storage node
-    #[arg(value_name = "FILE|CHUNK|NODE", required_unless_present = "name", conflicts_with = "name")]
+    #[arg(
+        value_name = "FILE|CHUNK|NODE",
+        required_unless_present = "name",
+        conflicts_with = "name"
+    )]
     subject: Option<String>,
     /// Name of a file, also if it looks like a chunk or a node
     #[arg(short, long, value_parser = file_name())]
@@ -38,7 +43,10 @@ pub struct WhyArgs {
 
 impl WhyArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let answer = run_with_client(|world| self.cluster.client(world), async |_, client| self.answer(client).await)?;
+        let answer = run_with_client(
+            |world| self.cluster.client(world),
+            async |_, client| self.answer(client).await,
+        )?;
         show(self.json, || &answer, || labelled(answer.lines()))
     }
 
@@ -47,24 +55,33 @@ impl WhyArgs {
         let subject = self.subject.as_deref().unwrap_or_default();
 
         if subject.parse::<NodeChoice>().is_ok() {
-            let choice =
-                nodes::mode::parse_storage_node(subject).map_err(|cause| Failure::new(FailureKind::Usage, cause))?;
+            let choice = nodes::mode::parse_storage_node(subject)
+                .map_err(|cause| Failure::new(FailureKind::Usage, cause))?;
             return node(client, client.admin().resolve(&choice).await?).await;
         }
 
         if let Some((blob, index)) = subject.split_once(':')
             && let (Ok(blob), Ok(index)) = (blob.parse(), index.parse())
         {
-            let range = ExplainChunks { blob: BlobNumber(blob), first: ChunkIndex(index), last: ChunkIndex(index) };
+            let range = ExplainChunks {
+                blob: BlobNumber(blob),
+                first: ChunkIndex(index),
+                last: ChunkIndex(index),
+            };
             let Some(explanation) = client.admin().explain(vec![range]).await? else {
-                return Err(Failure::new(FailureKind::NotFound, format_args!("there is no chunk {subject}")));
+                return Err(Failure::new(
+                    FailureKind::NotFound,
+                    format_args!("there is no chunk {subject}"),
+                ));
             };
             return chunk(client, &explanation).await.map(WhyReport::Chunk);
         }
 
         let name = match &self.name {
             Some(name) => name.clone(),
-            None => FileName::new(subject).map_err(|cause| Failure::new(FailureKind::Usage, cause))?,
+            None => {
+                FileName::new(subject).map_err(|cause| Failure::new(FailureKind::Usage, cause))?
+            }
         };
         file(client, name).await
     }

@@ -1,11 +1,14 @@
 //! Finds the candidates with which a shell completes an argument.
 //!
-//! They are local paths, names in a cluster, and names of clusters and nodes. If the cluster does not respond, there are no candidates and no error.
+//! They are local paths, names in a cluster, and names of clusters and nodes. If the cluster does
+//! not respond, there are no candidates and no error.
 
 use crate::command::connect::{ClusterArgs, ClusterChoice};
 use crate::command::runtime::run_with_client;
 use clap::{Arg, Command};
-use clap_complete::engine::{ArgValueCompleter, CompletionCandidate, PathCompleter, ValueCompleter};
+use clap_complete::engine::{
+    ArgValueCompleter, CompletionCandidate, PathCompleter, ValueCompleter,
+};
 use dfs_client::naming::cluster_name::{CURRENT_CLUSTER, ClusterName, ClusterNames};
 use dfs_client::naming::remote_path::{RemotePath, split_cluster};
 use dfs_client::{FileName, InodeId, NameBytes};
@@ -41,9 +44,11 @@ enum Subject {
 /// Adds completers to the arguments of a command and of all its subcommands.
 pub fn with_completers(command: Command) -> Command {
     let verb = command.get_name().to_owned();
-    command.mut_subcommands(with_completers).mut_args(|argument| match Subject::of(&verb, &argument) {
-        Some(subject) => argument.add(ArgValueCompleter::new(subject)),
-        None => argument,
+    command.mut_subcommands(with_completers).mut_args(|argument| {
+        match Subject::of(&verb, &argument) {
+            Some(subject) => argument.add(ArgValueCompleter::new(subject)),
+            None => argument,
+        }
     })
 }
 
@@ -51,7 +56,8 @@ impl Subject {
     /// Classifies an argument of the command `verb`. Returns `None` if it needs no completer.
     fn of(verb: &str, argument: &Arg) -> Option<Subject> {
         let value_type = argument.get_value_parser().type_id();
-        let remote_types = [TypeId::of::<RemotePath>(), TypeId::of::<FileName>(), TypeId::of::<NameBytes>()];
+        let remote_types =
+            [TypeId::of::<RemotePath>(), TypeId::of::<FileName>(), TypeId::of::<NameBytes>()];
 
         match (verb, argument.is_positional()) {
             ("upload", true) => Some(Subject::Upload),
@@ -60,10 +66,14 @@ impl Subject {
             ("why", true) => Some(Subject::Remote),
             _ if argument.get_long() == Some("cluster") => Some(Subject::Cluster),
             _ if value_type == TypeId::of::<ClusterName>() => Some(Subject::ClusterName),
-            _ if value_type == TypeId::of::<NodeName>() || value_type == TypeId::of::<dfs_client::NodeChoice>() => {
+            _ if value_type == TypeId::of::<NodeName>()
+                || value_type == TypeId::of::<dfs_client::NodeChoice>() =>
+            {
                 Some(Subject::Node)
             }
-            _ if remote_types.iter().any(|remote_type| value_type == *remote_type) => Some(Subject::Remote),
+            _ if remote_types.iter().any(|remote_type| value_type == *remote_type) => {
+                Some(Subject::Remote)
+            }
             _ => None,
         }
     }
@@ -71,9 +81,12 @@ impl Subject {
 
 impl ValueCompleter for Subject {
     fn complete(&self, input: &OsStr) -> Vec<CompletionCandidate> {
-        // Count the words ourselves, because `clap_complete` reports the same index for the first two arguments. Without `--` and options, the first argument follows the program, the program again, and the verb.
+        // Count the words ourselves, because `clap_complete` reports the same index for the first
+        // two arguments. Without `--` and options, the first argument follows the program, the
+        // program again, and the verb.
         const WORDS_UP_TO_FIRST_ARGUMENT: usize = 4;
-        let word_count = std::env::args_os().filter(|word| !word.as_bytes().starts_with(b"-")).count();
+        let word_count =
+            std::env::args_os().filter(|word| !word.as_bytes().starts_with(b"-")).count();
         let is_first = word_count <= WORDS_UP_TO_FIRST_ARGUMENT;
 
         let local_paths = || PathCompleter::any().complete(input);
@@ -83,40 +96,66 @@ impl ValueCompleter for Subject {
             Subject::Remote => remote_names(input),
             Subject::Upload if is_first => local_paths(),
             Subject::Download if is_first => remote_names(input),
-            Subject::Upload | Subject::Download => remote_names(input).into_iter().chain(local_paths()).collect(),
+            Subject::Upload | Subject::Download => {
+                remote_names(input).into_iter().chain(local_paths()).collect()
+            }
             Subject::Anywhere if has_cluster => remote_names(input),
             Subject::Anywhere => {
-                let clusters = cluster_names().chain([CURRENT_CLUSTER.to_owned()]).map(|name| name + ":");
+                let clusters =
+                    cluster_names().chain([CURRENT_CLUSTER.to_owned()]).map(|name| name + ":");
                 beginning_with(input, clusters).chain(local_paths()).collect()
             }
-            Subject::Cluster => beginning_with(input, cluster_names()).chain(local_paths()).collect(),
+            Subject::Cluster => {
+                beginning_with(input, cluster_names()).chain(local_paths()).collect()
+            }
             Subject::ClusterName => beginning_with(input, cluster_names()).collect(),
             Subject::Node => beginning_with(input, node_names()).collect(),
         }
     }
 }
 
-fn beginning_with(prefix: &OsStr, words: impl Iterator<Item = String>) -> impl Iterator<Item = CompletionCandidate> {
-    words.filter(move |word| word.as_bytes().starts_with(prefix.as_bytes())).map(CompletionCandidate::new)
+fn beginning_with(
+    prefix: &OsStr,
+    words: impl Iterator<Item = String>,
+) -> impl Iterator<Item = CompletionCandidate> {
+    words
+        .filter(move |word| word.as_bytes().starts_with(prefix.as_bytes()))
+        .map(CompletionCandidate::new)
 }
 
 fn cluster_names() -> impl Iterator<Item = String> {
-    ClusterNames::of_user().into_iter().flat_map(|names| names.all()).map(|(name, _)| name.to_string())
+    ClusterNames::of_user()
+        .into_iter()
+        .flat_map(|names| names.all())
+        .map(|(name, _)| name.to_string())
 }
 
 /// Returns the options for the cluster `name`, or else for the cluster in the command line.
 fn cluster_to_query(name: Option<ClusterName>) -> ClusterArgs {
-    let cluster = name.map(|name| PathBuf::from(name.to_string())).or_else(|| typed_cluster(std::env::args_os()));
+    let cluster = name
+        .map(|name| PathBuf::from(name.to_string()))
+        .or_else(|| typed_cluster(std::env::args_os()));
     ClusterArgs { choice: ClusterChoice { cluster }, timeout: Some(TIMEOUT) }
 }
 
 fn node_names() -> impl Iterator<Item = String> {
     let cluster = cluster_to_query(None);
-    let nodes = run_with_client(|world| cluster.client(world), async |_, client| Ok(client.admin().nodes().await?));
+    let nodes = run_with_client(
+        |world| cluster.client(world),
+        async |_, client| Ok(client.admin().nodes().await?),
+    );
 
     let names = nodes.into_iter().flat_map(|nodes| {
-        let metadata = nodes.metadata.into_iter().map(|node| NodeName { role: Role::Metadata, id: node.address.node });
-        metadata.chain(nodes.storage.into_iter().map(|node| NodeName { role: Role::Storage, id: node.address.node }))
+        let metadata = nodes
+            .metadata
+            .into_iter()
+            .map(|node| NodeName { role: Role::Metadata, id: node.address.node });
+        metadata.chain(
+            nodes
+                .storage
+                .into_iter()
+                .map(|node| NodeName { role: Role::Storage, id: node.address.node }),
+        )
     });
     names.map(|name| name.to_string())
 }
@@ -124,7 +163,8 @@ fn node_names() -> impl Iterator<Item = String> {
 /// Returns up to one page of the directory entries whose names start with `input`.
 fn remote_names(input: &OsStr) -> Vec<CompletionCandidate> {
     let input = input.as_bytes();
-    let (cluster, prefix) = split_cluster(input, |name| name.path().is_ok()).unwrap_or((None, input));
+    let (cluster, prefix) =
+        split_cluster(input, |name| name.path().is_ok()).unwrap_or((None, input));
     let cluster_prefix = &input[..input.len() - prefix.len()];
 
     let cluster = cluster_to_query(cluster);
@@ -135,12 +175,16 @@ fn remote_names(input: &OsStr) -> Vec<CompletionCandidate> {
         async |_, client| Ok(client.tree().list_level_page(&request).await?),
     );
 
-    let names =
-        page.into_iter().flat_map(|page| page.entries).map(|entry| [cluster_prefix, &entry.text()[..]].concat());
+    let names = page
+        .into_iter()
+        .flat_map(|page| page.entries)
+        .map(|entry| [cluster_prefix, &entry.text()[..]].concat());
 
-    // Skip names that are not printable, because shells read candidates as lines of text and display them.
-    let printable_names =
-        names.filter_map(|name| String::from_utf8(name).ok()).filter(|name| !name.contains(char::is_control));
+    // Skip names that are not printable, because shells read candidates as lines of text and
+    // display them.
+    let printable_names = names
+        .filter_map(|name| String::from_utf8(name).ok())
+        .filter(|name| !name.contains(char::is_control));
     printable_names.map(CompletionCandidate::new).collect()
 }
 

@@ -25,7 +25,8 @@ Examples:
   dfs-cli csi setup k8s/prod | kubectl apply -f -
   dfs-cli csi setup k8s/test --class shared | kubectl apply -n storage -f -
 
-Only administrators can use it. The output has private keys. Run it again for new ones, before the certificates expire. See docs/KUBERNETES.md.";
+Only administrators can use it. The output has private keys. Run it again for new ones, before the \
+                        certificates expire. See docs/KUBERNETES.md.";
 
 /// How long the invitations are valid. They are used at once.
 const INVITATION_VALIDITY: Duration = Duration::from_secs(600);
@@ -67,18 +68,26 @@ impl SetupArgs {
 
                 self.add_users(world, client, &controller, &mounter).await?;
 
-                let key_directory = tempfile::tempdir()
-                    .map_err(|cause| Failure::local_file("write to", &std::env::temp_dir(), &cause))?;
+                let key_directory = tempfile::tempdir().map_err(|cause| {
+                    Failure::local_file("write to", &std::env::temp_dir(), &cause)
+                })?;
                 let mut items = Vec::new();
-                for (secret, user) in [("dfs-csi-controller", &controller), ("dfs-csi-mounter", &mounter)] {
-                    let file = self.issue(world, client, user, &key_directory.path().join(secret)).await?;
+                for (secret, user) in
+                    [("dfs-csi-controller", &controller), ("dfs-csi-mounter", &mounter)]
+                {
+                    let file =
+                        self.issue(world, client, user, &key_directory.path().join(secret)).await?;
                     items.push(json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": secret}, "stringData": {"client.toml": file}}));
                 }
                 items.push(self.storage_class());
-                print(format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": items})))?;
+                print(format!(
+                    "{:#}\n",
+                    json!({"apiVersion": "v1", "kind": "List", "items": items})
+                ))?;
 
                 note(format_args!(
-                    "{controller} and {mounter} can use {}; next, run `helm install dfs packaging/helm --set image=IMAGE`",
+                    "{controller} and {mounter} can use {}; next, run `helm install dfs \
+                     packaging/helm --set image=IMAGE`",
                     self.directory
                 ));
                 self.warn_if_only_loopback()
@@ -98,7 +107,13 @@ impl SetupArgs {
     }
 
     /// Adds both users unless they exist, creates the volumes' directory, and grants them access.
-    async fn add_users(&self, world: &World, client: &Client, controller: &str, mounter: &str) -> Result<(), Failure> {
+    async fn add_users(
+        &self,
+        world: &World,
+        client: &Client,
+        controller: &str,
+        mounter: &str,
+    ) -> Result<(), Failure> {
         for user in [controller, mounter] {
             match client.users().add(user, None).await {
                 Err(ClientError::Refused(Refusal::UserExists { .. })) => {}
@@ -111,8 +126,13 @@ impl SetupArgs {
 
         client.tree().make_directory(self.directory.clone(), world.wall_clock.now()).await?;
         let read_write = Right::List | Right::Read | Right::Write.into();
-        for (user, rights) in [(controller, read_write | Right::Manage.into()), (mounter, read_write)] {
-            client.grants().grant(self.directory.clone(), Principal::User(user.to_owned()), rights).await?;
+        for (user, rights) in
+            [(controller, read_write | Right::Manage.into()), (mounter, read_write)]
+        {
+            client
+                .grants()
+                .grant(self.directory.clone(), Principal::User(user.to_owned()), rights)
+                .await?;
         }
 
         client.users().set_membership(SNAPSHOTTERS, &[controller.to_owned()], true).await?;
@@ -120,12 +140,28 @@ impl SetupArgs {
     }
 
     /// Makes a client file with a new key at `path`, and returns its text.
-    async fn issue(&self, world: &World, client: &Client, user: &str, path: &Path) -> Result<String, Failure> {
+    async fn issue(
+        &self,
+        world: &World,
+        client: &Client,
+        user: &str,
+        path: &Path,
+    ) -> Result<String, Failure> {
         if self.ca_dir.is_none() && needs_invitations(&self.cluster.choice, client) {
-            let invitation =
-                client.joining().invite(InvitedRole::User(user.to_owned()), 1, INVITATION_VALIDITY).await?;
-            // Pass a machine directory that does not exist: the key is for Kubernetes, and must stay valid when this machine leaves the cluster.
-            dfs_machine::join::join_user(world, &invitation, path, &path.with_extension("no-machine"), NOTES).await?;
+            let invitation = client
+                .joining()
+                .invite(InvitedRole::User(user.to_owned()), 1, INVITATION_VALIDITY)
+                .await?;
+            // Pass a machine directory that does not exist: the key is for Kubernetes, and must
+            // stay valid when this machine leaves the cluster.
+            dfs_machine::join::join_user(
+                world,
+                &invitation,
+                path,
+                &path.with_extension("no-machine"),
+                NOTES,
+            )
+            .await?;
         } else {
             let request = ClientFileRequest {
                 output: Some(path.to_owned()),
@@ -134,7 +170,10 @@ impl SetupArgs {
                 notes: NOTES,
             };
             let cluster_id = client.admin().cluster_id().await?;
-            request.prepare(world, self.own_file()?, cluster_id, Role::Client, user)?.issue(client).await?;
+            request
+                .prepare(world, self.own_file()?, cluster_id, Role::Client, user)?
+                .issue(client)
+                .await?;
         }
 
         std::fs::read_to_string(path).map_err(|cause| Failure::local_file("read", path, &cause))
@@ -158,11 +197,11 @@ impl SetupArgs {
 
     /// Warns if the cluster has only loopback addresses, which ordinary pods cannot reach.
     fn warn_if_only_loopback(&self) -> Result<(), Failure> {
-        let is_loopback =
-            |address: &HostAddress| matches!(address, HostAddress::Ip(socket) if socket.ip().is_loopback());
+        let is_loopback = |address: &HostAddress| matches!(address, HostAddress::Ip(socket) if socket.ip().is_loopback());
         if self.own_file()?.addresses.iter().all(is_loopback) {
             note(
-                "warning: this cluster has only loopback addresses; install the chart with --set controller.hostNetwork=true, on this machine",
+                "warning: this cluster has only loopback addresses; install the chart with --set \
+                 controller.hostNetwork=true, on this machine",
             );
         }
         Ok(())

@@ -18,7 +18,8 @@ Examples:
   dfs-cli abort videos/raw.mkv
   dfs-cli abort -r videos
 
-An aborted upload cannot be resumed, and fails if it still runs. Its reservation in quotas ends at once. A file that has the name is not changed.";
+An aborted upload cannot be resumed, and fails if it still runs. Its reservation in quotas ends at \
+                        once. A file that has the name is not changed.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -40,7 +41,9 @@ impl AbortArgs {
         let paths = self.names.paths();
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
-            async |_, client| for_each(&paths, async |path| self.abort(client.tree(), path).await).await,
+            async |_, client| {
+                for_each(&paths, async |path| self.abort(client.tree(), path).await).await
+            },
         )
     }
 
@@ -49,7 +52,13 @@ impl AbortArgs {
         let selections = match path.file() {
             _ if self.recursive => path.selections(),
             Some(name) => vec![Selection::File(name.clone())],
-            None => return Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory")).hint("use -r")),
+            None => {
+                return Err(Failure::new(
+                    FailureKind::Usage,
+                    format_args!("{path} is a directory"),
+                )
+                .hint("use -r"));
+            }
         };
 
         let mut upload_count = 0;
@@ -58,8 +67,11 @@ impl AbortArgs {
         }
 
         if upload_count == 0 {
-            return Err(Failure::new(FailureKind::NotFound, format_args!("there is no unfinished upload of {path}"))
-                .hint("see `dfs-cli list --all`, and use -r for a directory"));
+            return Err(Failure::new(
+                FailureKind::NotFound,
+                format_args!("there is no unfinished upload of {path}"),
+            )
+            .hint("see `dfs-cli list --all`, and use -r for a directory"));
         }
         if !self.quiet {
             note(format_args!("aborted {} of {path}", count(upload_count, "upload", "uploads")));
@@ -80,7 +92,8 @@ async fn abort_selected(tree: &Tree, selection: &Selection) -> Result<u64, Clien
         }
 
         for upload in &page.uploads {
-            // Count the upload even if this returns false, which it also does when a successful request is retried.
+            // Count the upload even if this returns false, which it also does when a successful
+            // request is retried.
             tree.abort_upload(upload.blob).await?;
             upload_count += 1;
         }

@@ -24,11 +24,15 @@ Examples:
   dfs-cli append today.log logs/2026.log
   journalctl --since today | dfs-cli append - logs/journal
 
-Everything is appended in one step, or nothing is. Several commands can append to the same file at the same time: their bytes are not mixed. The file is created if it does not exist.
+Everything is appended in one step, or nothing is. Several commands can append to the same file at \
+                        the same time: their bytes are not mixed. The file is created if it does \
+                        not exist.
 
-If the connection to the cluster breaks at the end, the command may fail although everything is appended. Then check the size of the file before you repeat it.
+If the connection to the cluster breaks at the end, the command may fail although everything is \
+                        appended. Then check the size of the file before you repeat it.
 
-Now and then, an append first joins the small pieces that earlier ones have left, which takes longer.";
+Now and then, an append first joins the small pieces that earlier ones have left, which takes \
+                        longer.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -61,11 +65,15 @@ impl AppendArgs {
         let target = self.target();
         target.check_new()?;
         let Some(name) = target.file() else {
-            return Err(Failure::new(FailureKind::Usage, format_args!("cannot append to {target}: name a file")));
+            return Err(Failure::new(
+                FailureKind::Usage,
+                format_args!("cannot append to {target}: name a file"),
+            ));
         };
 
         run_interruptible(async |world| {
-            let progress = ProgressDisplay::new("appending to", &name.to_string(), self.quiet || self.json);
+            let progress =
+                ProgressDisplay::new("appending to", &name.to_string(), self.quiet || self.json);
             let request = UploadRequest {
                 replace: Replace::Append,
                 progress: &progress,
@@ -80,7 +88,11 @@ impl AppendArgs {
             };
 
             progress.finish("appended to");
-            if self.json { print(format_args!("{}\n", json::line(&FileReport::from(&file_info)))) } else { Ok(()) }
+            if self.json {
+                print(format_args!("{}\n", json::line(&FileReport::from(&file_info))))
+            } else {
+                Ok(())
+            }
         })
         .map_err(|failure| match failure.kind {
             FailureKind::Interrupted => self.with_unknown_outcome_hint(failure),
@@ -95,7 +107,8 @@ impl AppendArgs {
 
     /// Adds a hint to a failure that leaves it unknown whether the bytes were appended.
     fn with_unknown_outcome_hint(&self, failure: Failure) -> Failure {
-        let advice = "the bytes may have been appended; before you repeat this, check the size of the file";
+        let advice =
+            "the bytes may have been appended; before you repeat this, check the size of the file";
         failure.hint(format_args!("{advice} with `dfs-cli stat {}`", self.target()))
     }
 
@@ -112,7 +125,10 @@ impl AppendArgs {
         outcome.map_err(|error| match error {
             ClientError::Refused(Refusal::NameConflict) => {
                 let reason = "it is a directory, or it is below a file";
-                Failure::new(FailureKind::AlreadyExists, format_args!("cannot append to {}: {reason}", self.target()))
+                Failure::new(
+                    FailureKind::AlreadyExists,
+                    format_args!("cannot append to {}: {reason}", self.target()),
+                )
             }
             ClientError::Refused(Refusal::NotRegularFile) => Failure::new(
                 FailureKind::AlreadyExists,

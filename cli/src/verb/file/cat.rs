@@ -31,14 +31,16 @@ pub struct CatArgs {
 impl CatArgs {
     pub fn run(self) -> Result<(), Failure> {
         let paths = self.names.paths();
-        let request = DownloadRequest { range: self.range, starts_early: true, ..DownloadRequest::default() };
+        let request =
+            DownloadRequest { range: self.range, starts_early: true, ..DownloadRequest::default() };
 
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
             async |world, client| {
                 for_each(&paths, async |path| {
                     let open = async |name: FileName| client.open(name, &request).await;
-                    let reader = path.with_file(client, "`dfs-cli ls` shows what is in it", open).await?;
+                    let reader =
+                        path.with_file(client, "`dfs-cli ls` shows what is in it", open).await?;
                     write_all(world, reader, StandardOutput, &(), Failure::output).await
                 })
                 .await

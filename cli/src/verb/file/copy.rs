@@ -1,6 +1,8 @@
-//! `copy`: copies files and directories within a cluster, between two clusters, or from and to this machine.
+//! `copy`: copies files and directories within a cluster, between two clusters, or from and to this
+//! machine.
 //!
-//! A copy from or to this machine is an upload or a download. A directory is copied to another cluster with the code of `sync`.
+//! A copy from or to this machine is an upload or a download. A directory is copied to another
+//! cluster with the code of `sync`.
 
 use super::download::DownloadArgs;
 use super::sync::{SyncOptions, synchronise};
@@ -33,9 +35,14 @@ Examples:
   dfs-cli cp -r photos archive/             copies within the cluster
   dfs-cli cp prod:big.iso spare:images/     copies to another cluster
 
-If a path begins with dfs: or with the name of a cluster and a colon, the other paths are local. Otherwise all are in the cluster.
+If a path begins with dfs: or with the name of a cluster and a colon, the other paths are local. \
+                        Otherwise all are in the cluster.
 
-Copies within a cluster take no time and no space: both files use the same data until one of them changes. The exception is an edited file whose copy has other grants or another quota. Copying a file is atomic; copying a directory is not. If the new directory exists, the files are added to it. Hard links become separate files.";
+Copies within a cluster take no time and no space: both files use the same data until one of them \
+                        changes. The exception is an edited file whose copy has other grants or \
+                        another quota. Copying a file is atomic; copying a directory is not. If \
+                        the new directory exists, the files are added to it. Hard links become \
+                        separate files.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -71,11 +78,15 @@ struct CopyClients<'a> {
 
 impl CopyArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let locations = self.paths.iter().map(|path| Location::parse(path)).collect::<Result<Vec<_>, _>>()?;
+        let locations =
+            self.paths.iter().map(|path| Location::parse(path)).collect::<Result<Vec<_>, _>>()?;
         if let Some((target, sources)) = locations.split_last() {
             if sources.iter().any(|source| source.is_local() != sources[0].is_local()) {
-                return Err(Failure::new(FailureKind::Usage, "the sources are not in the same place")
-                    .hint("copy local files and those of a cluster in separate commands"));
+                return Err(Failure::new(
+                    FailureKind::Usage,
+                    "the sources are not in the same place",
+                )
+                .hint("copy local files and those of a cluster in separate commands"));
             }
 
             // If exactly one side is local, the copy is an upload or a download.
@@ -83,21 +94,29 @@ impl CopyArgs {
             match (sources.iter().all(Location::is_local), target.is_local()) {
                 (true, false) => {
                     let paths = self.paths.into_iter().map(Into::into).collect();
-                    return UploadArgs::of_copy(paths, recursive, overwrite, quiet, self.cluster).run();
+                    return UploadArgs::of_copy(paths, recursive, overwrite, quiet, self.cluster)
+                        .run();
                 }
-                (false, true) => return DownloadArgs::of_copy(self.paths, recursive, quiet, self.cluster).run(),
+                (false, true) => {
+                    return DownloadArgs::of_copy(self.paths, recursive, quiet, self.cluster).run();
+                }
                 _ => {}
             }
         }
 
         // Otherwise all paths are in clusters, even if none has a cluster prefix.
         let positional_paths = self.paths.iter().map(|path| RemotePath::from_argument(path));
-        let literal_paths = [&self.from, &self.to].into_iter().flatten().map(|name| Ok(RemotePath::from(name.clone())));
+        let literal_paths = [&self.from, &self.to]
+            .into_iter()
+            .flatten()
+            .map(|name| Ok(RemotePath::from(name.clone())));
         let paths: Result<Vec<_>, _> = positional_paths.chain(literal_paths).collect();
         let paths = paths.map_err(|failure| self.with_local_path_hint(failure))?;
 
         match self.copy_remote(&paths) {
-            Err(failure) if failure.kind == FailureKind::NotFound => Err(self.with_local_path_hint(failure)),
+            Err(failure) if failure.kind == FailureKind::NotFound => {
+                Err(self.with_local_path_hint(failure))
+            }
             outcome => outcome,
         }
     }
@@ -105,9 +124,8 @@ impl CopyArgs {
     /// Adds advice for users who may have meant a local path.
     fn with_local_path_hint(&self, failure: Failure) -> Failure {
         match self.paths.first().map(|path| Location::parse(path)) {
-            Some(Ok(Location::Local(_))) => {
-                failure.hint("to copy from or to this machine, write the path in the cluster as dfs:PATH")
-            }
+            Some(Ok(Location::Local(_))) => failure
+                .hint("to copy from or to this machine, write the path in the cluster as dfs:PATH"),
             _ => failure,
         }
     }
@@ -149,20 +167,27 @@ impl CopyArgs {
         sources: &[RemotePath],
         target: &RemotePath,
     ) -> Result<(), Failure> {
-        // As in an upload, a single directory is copied into the target only if the target ends with a slash. Otherwise the target is the copy's exact name.
+        // As in an upload, a single directory is copied into the target only if the target ends
+        // with a slash. Otherwise the target is the copy's exact name.
         let is_exact = match sources {
             [source] => self.to.is_some() || source.means_directory(clients.source).await?,
             _ => false,
         };
-        let is_directory =
-            if is_exact { target.is_directory() } else { target.means_directory(clients.target).await? };
+        let is_directory = if is_exact {
+            target.is_directory()
+        } else {
+            target.means_directory(clients.target).await?
+        };
         check_target(sources.len(), target, is_directory)?;
 
         // Choose all new names first, to detect collisions before anything is copied.
         let mut copies = Vec::new();
         for source in sources {
             let base = source.below_root()?.base();
-            copies.push((source, if is_directory { target.join(base)? } else { target.below_root()?.clone() }));
+            copies.push((
+                source,
+                if is_directory { target.join(base)? } else { target.below_root()?.clone() },
+            ));
         }
         check_distinct(copies.iter().map(|(_, name)| name), ToString::to_string)?;
 
@@ -224,7 +249,12 @@ impl CopyArgs {
     }
 
     /// Copies a file to another cluster.
-    async fn send_file(&self, clients: CopyClients<'_>, file: &FileInfo, name: &FileName) -> Result<(), Failure> {
+    async fn send_file(
+        &self,
+        clients: CopyClients<'_>,
+        file: &FileInfo,
+        name: &FileName,
+    ) -> Result<(), Failure> {
         let progress = ProgressDisplay::new("copying", &file.name.to_string(), self.quiet);
         let request = UploadRequest::new(name.clone(), file.attributes);
         Relay::new(clients.source, clients.target)
@@ -243,15 +273,30 @@ impl CopyArgs {
         source: RemotePath,
         target: RemotePath,
     ) -> Result<(), Failure> {
-        let is_refused = !self.overwrite && target_client.tree().find(target.below_root()?.clone()).await?.is_some();
+        let is_refused = !self.overwrite
+            && target_client.tree().find(target.below_root()?.clone()).await?.is_some();
         let source = Location::Cluster(source);
         let target = Location::Cluster(target);
         if is_refused {
-            return Err(Failure::new(FailureKind::AlreadyExists, format_args!("{target} already exists"))
-                .hint("add files to it and replace those that differ with --overwrite, or use `dfs-cli sync`"));
+            return Err(Failure::new(
+                FailureKind::AlreadyExists,
+                format_args!("{target} already exists"),
+            )
+            .hint(
+                "add files to it and replace those that differ with --overwrite, or use `dfs-cli \
+                 sync`",
+            ));
         }
 
-        synchronise(world, &source, &target, &SyncOptions::of_copy(self.quiet), &self.cluster, &Kept::default()).await
+        synchronise(
+            world,
+            &source,
+            &target,
+            &SyncOptions::of_copy(self.quiet),
+            &self.cluster,
+            &Kept::default(),
+        )
+        .await
     }
 }
 
@@ -266,8 +311,10 @@ fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
                 .hint("choose another name, or replace existing files with --overwrite")
         }
         ClientError::Refused(Refusal::NameConflict) => {
-            let message =
-                format!("cannot copy {from} to {to}: the new name is a directory, below {from} itself or below a file");
+            let message = format!(
+                "cannot copy {from} to {to}: the new name is a directory, below {from} itself or \
+                 below a file"
+            );
             Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
         }
         other => other.into(),

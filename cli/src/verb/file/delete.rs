@@ -25,7 +25,9 @@ Examples:
   dfs-cli rm -r photos --dry-run    lists what would be deleted
   dfs-cli rm --id 7
 
-Deleted files can be restored for a day: see `dfs-cli undelete --help`. Their space is freed after that, or after `dfs-cli purge`. A file with hard links keeps its other names. A file that is created or replaced while -r runs may stay.";
+Deleted files can be restored for a day: see `dfs-cli undelete --help`. Their space is freed after \
+                        that, or after `dfs-cli purge`. A file with hard links keeps its other \
+                        names. A file that is created or replaced while -r runs may stay.";
 
 /// The hint for a name that turns out to be a directory.
 const HINT: &str = "delete it with -r";
@@ -80,7 +82,8 @@ impl DeleteArgs {
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
             async |world, client| {
-                // Record all deletions as one operation, so that `undelete -r` undoes the whole command.
+                // Record all deletions as one operation, so that `undelete -r` undoes the whole
+                // command.
                 let tree = &client.tree().in_operation(OperationId(world.entropy.number()));
 
                 if let Some(id) = self.target.id {
@@ -95,7 +98,8 @@ impl DeleteArgs {
                     return self.delete_all(tree, prefix).await;
                 }
 
-                // Decide only once which paths are directories, so that -r deletes no directory that the confirmation left out.
+                // Decide only once which paths are directories, so that -r deletes no directory
+                // that the confirmation left out.
                 let mut directories = Vec::new();
                 for path in &paths {
                     if self.recursive && path.means_directory(client).await? {
@@ -109,7 +113,9 @@ impl DeleteArgs {
                         return self.delete_all(tree, &path.prefix()).await;
                     }
                     if self.dry_run {
-                        let file = path.with_file(client, HINT, async |name: FileName| tree.stat(name).await).await?;
+                        let file = path
+                            .with_file(client, HINT, async |name: FileName| tree.stat(name).await)
+                            .await?;
                         return print(format_args!("would delete {}\n", file.name));
                     }
 
@@ -123,14 +129,21 @@ impl DeleteArgs {
     }
 
     /// Asks whether to delete all names that start with one of `prefixes`. Fails on a no.
-    async fn confirm(&self, world: &World, tree: &Tree, prefixes: &[NameBytes]) -> Result<(), Failure> {
+    async fn confirm(
+        &self,
+        world: &World,
+        tree: &Tree,
+        prefixes: &[NameBytes],
+    ) -> Result<(), Failure> {
         if self.yes || self.dry_run || prefixes.is_empty() {
             return Ok(());
         }
 
         check_can_confirm(false)?;
         let totals = tree.count_all(prefixes).await?;
-        if totals.files + totals.directories > 0 && !confirmed(world, totals.question(prefixes)).await? {
+        if totals.files + totals.directories > 0
+            && !confirmed(world, totals.question(prefixes)).await?
+        {
             return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
         }
         Ok(())
@@ -145,11 +158,15 @@ impl DeleteArgs {
                 totals.add(&entry);
                 print(format_args!("would delete {}\n", entry.text()))?;
             }
-            return totals.summary(prefix).map(|summary| note(format_args!("dry run; would have {summary}")));
+            return totals
+                .summary(prefix)
+                .map(|summary| note(format_args!("dry run; would have {summary}")));
         }
 
         let mut report_failure = failure_notes("not deleted");
-        let removal = tree.delete_all(prefix, |entry, error| report_failure(&entry.text().to_string(), error)).await;
+        let removal = tree
+            .delete_all(prefix, |entry, error| report_failure(&entry.text().to_string(), error))
+            .await;
         removal.summary(prefix).map(|summary| self.report(summary))
     }
 
@@ -168,10 +185,16 @@ fn deletion_note(file: &FileInfo) -> String {
 fn only_name(file: &FileInfo) -> Result<FileName, Failure> {
     let FileInfo { inode, name, links, .. } = file;
     match links {
-        0 => Err(Failure::new(FailureKind::NotFound, format_args!("inode {inode} is already deleted"))),
+        0 => Err(Failure::new(
+            FailureKind::NotFound,
+            format_args!("inode {inode} is already deleted"),
+        )),
         1 => Ok(name.clone()),
-        _ => Err(Failure::new(FailureKind::Refused, format_args!("inode {inode} has {links} names, such as {name}"))
-            .hint("delete each by its name")),
+        _ => Err(Failure::new(
+            FailureKind::Refused,
+            format_args!("inode {inode} has {links} names, such as {name}"),
+        )
+        .hint("delete each by its name")),
     }
 }
 
@@ -182,10 +205,16 @@ mod tests {
 
     #[test]
     fn an_inode_number_deletes_only_a_file_with_one_name() {
-        let name = |links| only_name(&FileInfo { links, ..file_info("a", 1) }).map_err(|failure| failure.kind);
+        let name = |links| {
+            only_name(&FileInfo { links, ..file_info("a", 1) }).map_err(|failure| failure.kind)
+        };
         assert_eq!(
             [0, 1, 2].map(name),
-            [Err(FailureKind::NotFound), Ok(FileName::new("a").unwrap()), Err(FailureKind::Refused)]
+            [
+                Err(FailureKind::NotFound),
+                Ok(FileName::new("a").unwrap()),
+                Err(FailureKind::Refused)
+            ]
         );
     }
 }

@@ -14,7 +14,9 @@ const MAKE_EXAMPLES: &str = "\
 Examples:
   dfs-cli mkdir photos/2027
 
-Parent directories of files are created automatically, and removed with their last file. A directory that was created with mkdir or upload -r stays when it is empty.";
+Parent directories of files are created automatically, and removed with their last file. A \
+                             directory that was created with mkdir or upload -r stays when it is \
+                             empty.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
@@ -64,8 +66,9 @@ impl MakeDirectoryArgs {
 
 impl RemoveDirectoryArgs {
     pub fn run(self) -> Result<(), Failure> {
-        self.common
-            .change_each("removed", async |_, client, name| client.tree().remove_directory(name, false, None).await)
+        self.common.change_each("removed", async |_, client, name| {
+            client.tree().remove_directory(name, false, None).await
+        })
     }
 }
 
@@ -83,7 +86,9 @@ impl CommonArgs {
             async |world, client| {
                 for_each(&paths, async |path| {
                     let name = path.below_root()?;
-                    change(world, client, name.clone()).await.map_err(|error| of_directory(error, name))?;
+                    change(world, client, name.clone())
+                        .await
+                        .map_err(|error| of_directory(error, name))?;
 
                     if !self.quiet {
                         note(format_args!("{verb} {name}/"));

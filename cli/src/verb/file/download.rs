@@ -18,8 +18,8 @@ use dfs_core::range::ByteRange;
 use dfs_core::wire::metadata::FileInfo;
 use dfs_transfer::operand::download::{LocalTarget, Operands};
 use dfs_transfer::{
-    Goal, Kept, Options, Outcome, SaveObserver, SaveOptions, Saver, Side, Transfer, Transferred, create_directories,
-    is_special_file, write_all,
+    Goal, Kept, Options, Outcome, SaveObserver, SaveOptions, Saver, Side, Transfer, Transferred,
+    create_directories, is_special_file, write_all,
 };
 use dfs_transport::world::World;
 use std::ffi::{OsStr, OsString};
@@ -35,14 +35,20 @@ Examples:
   dfs-cli get -r photos/2026 pictures/      creates pictures/2026
   dfs-cli get backups/etc.tar - | tar t
 
-The local file appears once it is complete. To resume an interrupted download, run the same command again. With -r, files that are already up to date are skipped; if some files fail, the others are still downloaded. Hard links within the directory, named pipes and sockets are restored. Sparse files keep their holes.
+The local file appears once it is complete. To resume an interrupted download, run the same \
+                        command again. With -r, files that are already up to date are skipped; if \
+                        some files fail, the others are still downloaded. Hard links within the \
+                        directory, named pipes and sockets are restored. Sparse files keep their \
+                        holes.
 
-Downloaded files belong to the user who runs the command. With --privileged, anybody who can write to the cluster can therefore create programs that run as this user.";
+Downloaded files belong to the user who runs the command. With --privileged, anybody who can write \
+                        to the cluster can therefore create programs that run as this user.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct DownloadArgs {
-    /// Names in the cluster. Of several, the last is the local path, or a directory if it ends with /; - is standard output
+    /// Names in the cluster. Of several, the last is the local path, or a directory if it ends with
+    /// /; - is standard output
     #[arg(value_name = "NAME", required_unless_present = "name")]
     paths: Vec<OsString>,
     /// Download directories with everything below them; / is the root
@@ -62,7 +68,8 @@ pub struct DownloadArgs {
     verify_only: bool,
     #[command(flatten)]
     saving: SaveArgs,
-    /// Number of chunks to download in parallel, per file [default: 6, and more over a long round trip]
+    /// Number of chunks to download in parallel, per file [default: 6, and more over a long round
+    /// trip]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
     parallel: Option<u16>,
     /// Print errors only
@@ -80,7 +87,8 @@ struct SaveArgs {
     /// Start over and ignore any partial download
     #[arg(long)]
     no_resume: bool,
-    /// Do not restore modification times and permissions; new files get the current time and default permissions
+    /// Do not restore modification times and permissions; new files get the current time and
+    /// default permissions
     #[arg(long)]
     no_preserve: bool,
     /// Also restore symbolic links that point outside of the directory
@@ -120,7 +128,12 @@ struct Download<'a> {
 
 impl DownloadArgs {
     /// Returns the arguments for a download by `copy`. `paths` are its positional arguments.
-    pub fn of_copy(paths: Vec<OsString>, recursive: bool, quiet: bool, cluster: TransferArgs) -> DownloadArgs {
+    pub fn of_copy(
+        paths: Vec<OsString>,
+        recursive: bool,
+        quiet: bool,
+        cluster: TransferArgs,
+    ) -> DownloadArgs {
         DownloadArgs {
             paths,
             recursive,
@@ -137,10 +150,14 @@ impl DownloadArgs {
     }
 
     pub fn run(self) -> Result<(), Failure> {
-        let operands = Operands::of(&self.paths, self.name.as_ref(), self.out.as_deref(), !self.verify_only)?;
+        let operands =
+            Operands::of(&self.paths, self.name.as_ref(), self.out.as_deref(), !self.verify_only)?;
         if operands.is_standard_output() && (self.recursive || self.json) {
             let flag = if self.json { "--json" } else { "--recursive" };
-            return Err(Failure::new(FailureKind::Usage, format_args!("{flag} cannot be used with --out -")));
+            return Err(Failure::new(
+                FailureKind::Usage,
+                format_args!("{flag} cannot be used with --out -"),
+            ));
         }
 
         let kept = Kept::default();
@@ -149,7 +166,8 @@ impl DownloadArgs {
             async |world, client| {
                 let saver = Saver::new(world, client, self.saving.into(), &kept, &self);
                 let download = Download { world, client, arguments: &self, saver, kept: &kept };
-                for_each(&operands.sources, async |source| download.run(&operands, source).await).await
+                for_each(&operands.sources, async |source| download.run(&operands, source).await)
+                    .await
             },
         );
 
@@ -157,7 +175,11 @@ impl DownloadArgs {
     }
 
     fn request(&self) -> DownloadRequest {
-        DownloadRequest { parallel: self.parallel.map(usize::from), range: self.range, ..DownloadRequest::default() }
+        DownloadRequest {
+            parallel: self.parallel.map(usize::from),
+            range: self.range,
+            ..DownloadRequest::default()
+        }
     }
 
     /// Returns the word with which a finished file is reported.
@@ -178,12 +200,18 @@ impl DownloadArgs {
 impl Download<'_> {
     /// Downloads one source, which may be a file or a directory.
     async fn run(&self, operands: &Operands<'_>, source: &RemotePath) -> Result<(), Failure> {
-        // With -r, a single source without a positional target always means a directory. Otherwise ask the cluster.
+        // With -r, a single source without a positional target always means a directory. Otherwise
+        // ask the cluster.
         let implies_directory = !operands.is_positional && operands.sources.len() == 1;
-        let is_tree = self.arguments.recursive && (implies_directory || !source.select(self.client).await?.is_file());
+        let is_tree = self.arguments.recursive
+            && (implies_directory || !source.select(self.client).await?.is_file());
 
         let target = operands.target_of(source, is_tree);
-        if is_tree { self.download_tree(source, &target).await } else { self.download_file(source, &target).await }
+        if is_tree {
+            self.download_tree(source, &target).await
+        } else {
+            self.download_file(source, &target).await
+        }
     }
 
     /// Downloads everything below the directory `path`, and prints the totals.
@@ -198,16 +226,22 @@ impl Download<'_> {
         match client.tree().list(&prefix).next_entry().await {
             Ok(Some(_)) => {}
             Ok(None) => {
-                let failure =
-                    Failure::new(FailureKind::NotFound, format_args!("there is no file below {display_name}"))
-                        .hint("download a single file without -r");
+                let failure = Failure::new(
+                    FailureKind::NotFound,
+                    format_args!("there is no file below {display_name}"),
+                )
+                .hint("download a single file without -r");
                 return totals.conclude(&progress, Some(failure));
             }
             Err(error) => return totals.conclude(&progress, Some(Failure::from(error))),
         }
 
         let root = if arguments.verify_only { None } else { Some(target.path.as_path()) };
-        let goal = if arguments.verify_only { Goal::Verify } else { Goal::Add { sets_root: target.has_source_name } };
+        let goal = if arguments.verify_only {
+            Goal::Verify
+        } else {
+            Goal::Add { sets_root: target.has_source_name }
+        };
         let options = &Options {
             parallel: arguments.parallel.map(usize::from),
             saving: arguments.saving.into(),
@@ -216,17 +250,33 @@ impl Download<'_> {
 
         let view = TreeView { progress, totals: totals.into(), root, prefix, is_upload: false };
         let source = &Side::cluster(world, client.clone(), path.name.clone(), display_name);
-        let transfer = Transfer { world, source, target: &Side::local(&target.path), options, observer: &view, kept };
+        let transfer = Transfer {
+            world,
+            source,
+            target: &Side::local(&target.path),
+            options,
+            observer: &view,
+            kept,
+        };
         let failure = view.progress.counting(transfer.measure(), transfer.run()).await.err();
         view.totals.into_inner().conclude(&view.progress, failure)
     }
 
     /// Downloads a single file, and reports the result as text or JSON.
-    async fn download_file(&self, source: &RemotePath, target: &LocalTarget) -> Result<(), Failure> {
+    async fn download_file(
+        &self,
+        source: &RemotePath,
+        target: &LocalTarget,
+    ) -> Result<(), Failure> {
         let arguments = self.arguments;
         let name = source.below_root()?;
-        let progress = ProgressDisplay::new(arguments.verb(), &name.to_string(), arguments.is_quiet());
-        let out = if arguments.verify_only || target.is_standard_output() { None } else { Some(target.path.as_path()) };
+        let progress =
+            ProgressDisplay::new(arguments.verb(), &name.to_string(), arguments.is_quiet());
+        let out = if arguments.verify_only || target.is_standard_output() {
+            None
+        } else {
+            Some(target.path.as_path())
+        };
 
         let stat = async |name: FileName| self.client.tree().stat(name).await;
         let lookup = source.with_file(self.client, "download it with -r", stat).await;
@@ -238,7 +288,8 @@ impl Download<'_> {
                 && let Some(out) = out
             {
                 let parent = directory_of(out).to_owned();
-                blocking(self.world, move || create_directories(&parent, Path::new(""), 0o777)).await??;
+                blocking(self.world, move || create_directories(&parent, Path::new(""), 0o777))
+                    .await??;
             }
             self.fetch(file, out, &progress).await
         };
@@ -246,8 +297,10 @@ impl Download<'_> {
         // A directory download skips these files, but here the user asked for exactly this one.
         let result = match download.await {
             Ok(Transferred { outcome: Outcome::SkippedLink, .. }) => {
-                let message = format!("{name} is a symbolic link that points outside of the directory");
-                Err(Failure::new(FailureKind::Refused, message).hint("use --all-links to restore it"))
+                let message =
+                    format!("{name} is a symbolic link that points outside of the directory");
+                Err(Failure::new(FailureKind::Refused, message)
+                    .hint("use --all-links to restore it"))
             }
             Ok(Transferred { outcome: Outcome::SkippedDevice, .. }) => {
                 Err(Failure::new(FailureKind::Refused, format_args!("{name} is a device node"))
@@ -258,7 +311,11 @@ impl Download<'_> {
 
         if arguments.json {
             let mut lines = JsonLines::default();
-            lines.print(&self.file_result(name, lookup.as_ref().ok(), out, &result).report(arguments.goal()));
+            lines.print(
+                &self
+                    .file_result(name, lookup.as_ref().ok(), out, &result)
+                    .report(arguments.goal()),
+            );
             return lines.conclude(result.map(drop));
         }
 
@@ -287,10 +344,14 @@ impl Download<'_> {
         if let Some(out) = out
             && (!is_stream(out) || is_special_file(out, file.attributes.file_type))
         {
-            return self.saver.save(file, out, Path::new(OsStr::from_bytes(file.name.base())), request, progress).await;
+            return self
+                .saver
+                .save(file, out, Path::new(OsStr::from_bytes(file.name.base())), request, progress)
+                .await;
         }
 
-        // The output is a stream. Deliver the first bytes early, because a program may be waiting for them.
+        // The output is a stream. Deliver the first bytes early, because a program may be waiting
+        // for them.
         let request = DownloadRequest { starts_early: !self.arguments.verify_only, ..request };
         let reader = self.client.download(file, &request)?;
 
@@ -304,7 +365,9 @@ impl Download<'_> {
             let (writer, stream) = open_job.await?.map_err(|cause| write_failure(&cause))?;
 
             write_all(self.world, reader, writer, progress, write_failure).await?;
-            blocking(self.world, move || sync(&stream)).await?.map_err(|cause| write_failure(&cause))?;
+            blocking(self.world, move || sync(&stream))
+                .await?
+                .map_err(|cause| write_failure(&cause))?;
             return Ok(Outcome::Copied.into());
         }
 

@@ -30,7 +30,11 @@ Examples:
   dfs-cli du vault --keepers                  also older versions, parts, the trash and uploads
   dfs-cli du home -d 1 --json | jq -s 'max_by(.stored_bytes)'
 
-STORED is what the files keep on storage nodes, without replicas. Quotas limit it. It is below SIZE for sparse files, and above it after edits in place. A copy counts in full, a hard link once, and deleted files not at all. Quotas also count older versions, parts and held files; --keepers lists them, which takes time if there are many.";
+STORED is what the files keep on storage nodes, without replicas. Quotas limit it. It is below \
+                        SIZE for sparse files, and above it after edits in place. A copy counts \
+                        in full, a hard link once, and deleted files not at all. Quotas also \
+                        count older versions, parts and held files; --keepers lists them, which \
+                        takes time if there are many.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, disable_help_flag = true)]
@@ -88,9 +92,16 @@ impl DuArgs {
                     let usage = tree.usage(path.target()).await?.usage;
 
                     if self.references {
-                        let names = ReferenceNames { prefix: selection.text(), is_whole: selection.is_file() };
+                        let names = ReferenceNames {
+                            prefix: selection.text(),
+                            is_whole: selection.is_file(),
+                        };
                         let sums = dfs_client::report::reference_usage(tree, names, &usage).await?;
-                        return if self.json { print_lines(&sums) } else { print(references::table(&sums)) };
+                        return if self.json {
+                            print_lines(&sums)
+                        } else {
+                            print(references::table(&sums))
+                        };
                     }
                     walk(tree, selection.text(), usage, self.depth, &mut lines).await
                 })
@@ -106,22 +117,36 @@ impl DuArgs {
 /// Adds lines for the directory `prefix` and its subdirectories, down to `depth` levels.
 ///
 /// As in du(1), a directory follows its subdirectories. Those are sorted by name.
-async fn walk(tree: &Tree, prefix: NameBytes, usage: Usage, depth: u16, lines: &mut UsageLines) -> Result<(), Failure> {
+async fn walk(
+    tree: &Tree,
+    prefix: NameBytes,
+    usage: Usage,
+    depth: u16,
+    lines: &mut UsageLines,
+) -> Result<(), Failure> {
     let mut children = Vec::<(NameBytes, Usage)>::new();
     let mut has_more = depth > 0 && usage.directories > 0;
     while has_more {
-        let page = match tree.usage_page(usage.inode, children.last().map(|(_, last)| last.inode)).await {
-            // The directory was removed during the walk.
-            Err(ClientError::Refused(Refusal::DirectoryGone | Refusal::NotFound)) => break,
-            page => page?,
-        };
+        let page =
+            match tree.usage_page(usage.inode, children.last().map(|(_, last)| last.inode)).await {
+                // The directory was removed during the walk.
+                Err(ClientError::Refused(Refusal::DirectoryGone | Refusal::NotFound)) => break,
+                page => page?,
+            };
         has_more = page.more;
         children.extend(page.directories);
     }
 
     children.sort_by(|(first, _), (second, _)| first.cmp(second));
     for (name, child_usage) in children {
-        Box::pin(walk(tree, NameBytes::concat(&[&prefix, &name, b"/"]), child_usage, depth - 1, lines)).await?;
+        Box::pin(walk(
+            tree,
+            NameBytes::concat(&[&prefix, &name, b"/"]),
+            child_usage,
+            depth - 1,
+            lines,
+        ))
+        .await?;
     }
 
     lines.buffer.push(UsageReport::new(&prefix, &usage));
@@ -136,13 +161,17 @@ impl UsageLines {
             return print_lines(&reports);
         }
 
-        let page = if self.has_heading { table(&reports).without_heading() } else { table(&reports) };
+        let page =
+            if self.has_heading { table(&reports).without_heading() } else { table(&reports) };
         self.has_heading = true;
         print(page)?;
 
         for report in reports {
             if let Some(bytes) = report.kept_bytes.filter(|bytes| *bytes > 0).map(ByteCount) {
-                note(format_args!("{} also has {bytes} in older versions, parts and held files", report.name));
+                note(format_args!(
+                    "{} also has {bytes} in older versions, parts and held files",
+                    report.name
+                ));
             }
         }
         Ok(())

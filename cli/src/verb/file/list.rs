@@ -14,7 +14,8 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::moment::{span_ms, utc};
 use dfs_client::report::{
-    DeletedFileReport, DeletedListReport, EntryReport, ListReport, OpenUploadReport, UploadListReport, chunk_count,
+    DeletedFileReport, DeletedListReport, EntryReport, ListReport, OpenUploadReport,
+    UploadListReport, chunk_count,
 };
 use dfs_client::{Client, ClientError, NameBytes, Selection};
 use dfs_core::id::{BlobNumber, InodeId};
@@ -22,8 +23,8 @@ use dfs_core::limit::{LIST_PAGE_MAX, NAME_BYTES_MAX};
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
 use dfs_core::wire::metadata::{
-    DeletedFile, DeletedPage, EntryPage, ListDeleted, ListEntry, ListFiles, ListLevel, ListUploads, OpenUpload,
-    RemovalReason,
+    DeletedFile, DeletedPage, EntryPage, ListDeleted, ListEntry, ListFiles, ListLevel, ListUploads,
+    OpenUpload, RemovalReason,
 };
 
 const LIST_EXAMPLES: &str = "\
@@ -113,20 +114,23 @@ impl<R> Format<'_, R> {
     /// Returns the JSON before and after the array of rows, without the braces of the object.
     fn around_rows(&self, more: bool) -> (String, String) {
         let object = (self.empty_json)(more);
-        let (before, after) = object.trim_matches(['{', '}']).split_once("[]").expect("a listing has an array");
+        let (before, after) =
+            object.trim_matches(['{', '}']).split_once("[]").expect("a listing has an array");
         (before.to_owned(), after.to_owned())
     }
 }
 
 impl ListArgs {
     pub fn run(self) -> Result<(), Failure> {
-        CommonArgs { long: true, recursive: self.delimiter.is_none(), ..self.common }.run(&NameBytes::default())
+        CommonArgs { long: true, recursive: self.delimiter.is_none(), ..self.common }
+            .run(&NameBytes::default())
     }
 }
 
 impl LsArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let directory = if let [path] = &self.common.paths[..] { path.prefix() } else { NameBytes::default() };
+        let directory =
+            if let [path] = &self.common.paths[..] { path.prefix() } else { NameBytes::default() };
         self.common.run(&directory)
     }
 }
@@ -135,7 +139,8 @@ impl CommonArgs {
     /// Prints the listing. Names of existing files are shown relative to `directory`.
     fn run(&self, directory: &NameBytes) -> Result<(), Failure> {
         if self.prefix.as_ref().is_some_and(|prefix| prefix.len() > NAME_BYTES_MAX) {
-            let message = format!("the prefix is longer than {NAME_BYTES_MAX} bytes, the limit for names");
+            let message =
+                format!("the prefix is longer than {NAME_BYTES_MAX} bytes, the limit for names");
             return Err(Failure::new(FailureKind::Usage, message));
         }
 
@@ -186,33 +191,47 @@ impl CommonArgs {
         selections: &[Selection],
         directory: &NameBytes,
     ) -> Result<(), Failure> {
-        // Fail if a name does not exist. Skip this check with `--all`, where it may name an open upload.
+        // Fail if a name does not exist. Skip this check with `--all`, where it may name an open
+        // upload.
         let mut checked_selections = Vec::new();
         if !self.all {
             for path in &self.paths {
                 checked_selections.push(path.select(client).await?);
             }
         }
-        let selections = if checked_selections.is_empty() { selections } else { &checked_selections[..] };
+        let selections =
+            if checked_selections.is_empty() { selections } else { &checked_selections[..] };
 
         let fetch_page = async |selection: &Selection, after: Option<&NameBytes>, limit| {
             let prefix = selection.text();
             let after = after.cloned();
             let EntryPage { mut entries, more, .. } = match selection {
                 Selection::File(name) => {
-                    let file =
-                        client.tree().find(name.clone()).await?.filter(|entry| matches!(entry, ListEntry::File(_)));
+                    let file = client
+                        .tree()
+                        .find(name.clone())
+                        .await?
+                        .filter(|entry| matches!(entry, ListEntry::File(_)));
                     EntryPage { entries: file.into_iter().collect(), ..EntryPage::default() }
                 }
-                _ if self.recursive => client.tree().list_page(&ListFiles { prefix, after, limit }).await?,
-                _ => client.tree().list_level_page(&ListLevel { start: InodeId::ROOT, prefix, after, limit }).await?,
+                _ if self.recursive => {
+                    client.tree().list_page(&ListFiles { prefix, after, limit }).await?
+                }
+                _ => {
+                    client
+                        .tree()
+                        .list_level_page(&ListLevel { start: InodeId::ROOT, prefix, after, limit })
+                        .await?
+                }
             };
 
             // Take the position of the next page before any entries are filtered out.
             let next = if more { entries.last().map(ListEntry::text) } else { None };
             if self.recursive {
                 // Show only empty directories. The others appear in the names of their files.
-                entries.retain(|entry| !matches!(entry, ListEntry::Directory(info) if info.entries > 0));
+                entries.retain(
+                    |entry| !matches!(entry, ListEntry::Directory(info) if info.entries > 0),
+                );
             }
             entries.retain(|entry| entry.text() != *directory);
             Ok((entries, next))
@@ -222,7 +241,11 @@ impl CommonArgs {
             empty_json: |more| json::line(&ListReport { entries: Vec::new(), more }),
             json: |entry: &ListEntry| json::line(&EntryReport::from(entry)),
             text: &|entries: &[ListEntry], is_first| {
-                if self.long { page_text(entry_table(entries, directory), is_first) } else { names(entries, directory) }
+                if self.long {
+                    page_text(entry_table(entries, directory), is_first)
+                } else {
+                    names(entries, directory)
+                }
             },
             if_none: if self.long { "no files\n" } else { "" },
         };
@@ -230,7 +253,9 @@ impl CommonArgs {
     }
 
     async fn list_uploads(&self, client: &Client, selections: &[Selection]) -> Result<(), Failure> {
-        let fetch_page = async |selection: &Selection, after: Option<&(FileName, BlobNumber)>, limit| {
+        let fetch_page = async |selection: &Selection,
+                                after: Option<&(FileName, BlobNumber)>,
+                                limit| {
             let request = ListUploads { prefix: selection.text(), after: after.cloned(), limit };
             let mut page = client.tree().list_uploads_page(&request).await?;
             if let Selection::File(name) = selection {
@@ -241,22 +266,31 @@ impl CommonArgs {
         };
 
         let format = Format {
-            empty_json: |more| json::line(&UploadListReport { open_uploads: Vec::new(), more_open_uploads: more }),
+            empty_json: |more| {
+                json::line(&UploadListReport { open_uploads: Vec::new(), more_open_uploads: more })
+            },
             json: |upload: &OpenUpload| json::line(&OpenUploadReport::from(upload)),
             text: &|uploads: &[OpenUpload], is_first| page_text(upload_table(uploads), is_first),
             if_none: "no open uploads\n",
         };
-        self.print_pages(&format, selections, fetch_page, if self.json { ",\n" } else { "\n" }).await
+        self.print_pages(&format, selections, fetch_page, if self.json { ",\n" } else { "\n" })
+            .await
     }
 
     /// Prints all pages of all selections, as text or as two fields of a JSON object.
     ///
-    /// `fetch` takes a selection, a position and a limit. It returns the rows after that position, and the next position if there are more rows. `opening` is printed along with the first rows.
+    /// `fetch` takes a selection, a position and a limit. It returns the rows after that position,
+    /// and the next position if there are more rows. `opening` is printed along with the first
+    /// rows.
     async fn print_pages<R, P: PartialEq>(
         &self,
         format: &Format<'_, R>,
         mut selections: &[Selection],
-        mut fetch: impl AsyncFnMut(&Selection, Option<&P>, u32) -> Result<(Vec<R>, Option<P>), ClientError>,
+        mut fetch: impl AsyncFnMut(
+            &Selection,
+            Option<&P>,
+            u32,
+        ) -> Result<(Vec<R>, Option<P>), ClientError>,
         opening: &str,
     ) -> Result<(), Failure> {
         let mut rows_left = self.limit.unwrap_or(u64::MAX);
@@ -268,7 +302,8 @@ impl CommonArgs {
             let (page, next) = fetch(&selections[0], position.as_ref(), limit).await?;
             rows_left = rows_left.saturating_sub(page.len() as u64);
 
-            // Move to the next selection after its last page. Do the same if the position did not advance, which would otherwise loop forever.
+            // Move to the next selection after its last page. Do the same if the position did not
+            // advance, which would otherwise loop forever.
             position = next.filter(|next| Some(next) != position.as_ref());
             if position.is_none() {
                 selections = &selections[1..];
@@ -294,7 +329,13 @@ impl CommonArgs {
     }
 
     /// Formats one page of a listing. The first page starts with `opening`.
-    fn format_page<R>(&self, format: &Format<'_, R>, page: &[R], is_first: bool, opening: &str) -> String {
+    fn format_page<R>(
+        &self,
+        format: &Format<'_, R>,
+        page: &[R],
+        is_first: bool,
+        opening: &str,
+    ) -> String {
         if self.json {
             let rows = page.iter().map(format.json).collect::<Vec<_>>().join(",\n");
             if !is_first {
@@ -328,7 +369,9 @@ fn relative_name(entry: &ListEntry, directory: &NameBytes) -> NameBytes {
 /// Formats one name per line, with directories in colour.
 fn names(entries: &[ListEntry], directory: &NameBytes) -> String {
     let line = |entry: &ListEntry| match entry {
-        ListEntry::Directory(_) => Stream::Output.paint(Tone::Directory, relative_name(entry, directory)) + "\n",
+        ListEntry::Directory(_) => {
+            Stream::Output.paint(Tone::Directory, relative_name(entry, directory)) + "\n"
+        }
         ListEntry::File(_) => format!("{}\n", relative_name(entry, directory)),
     };
     entries.iter().map(line).collect()
@@ -362,7 +405,9 @@ fn deleted_table(files: &[DeletedFile]) -> Table<5> {
             (ListEntry::File(file), RemovalReason::Overwritten) => {
                 (file.revision().to_string(), ByteCount(file.size).to_string())
             }
-            (ListEntry::File(file), _) => (file.inode.to_string(), ByteCount(file.size).to_string()),
+            (ListEntry::File(file), _) => {
+                (file.inode.to_string(), ByteCount(file.size).to_string())
+            }
         };
 
         let event = format!("{reason} {} ago", span_ms(*removed_ms));
@@ -399,27 +444,38 @@ mod tests {
 
     #[test]
     fn files_and_directories_are_listed_with_their_names_last() {
-        let file =
-            FileInfo { attributes: WallTime(1_795_336_565_000).into(), ..file_info("photos/cat.jpg", (4 << 20) + 1) };
-        let entries = [ListEntry::Directory(directory_info("photos/2026", 3)), ListEntry::File(file)];
+        let file = FileInfo {
+            attributes: WallTime(1_795_336_565_000).into(),
+            ..file_info("photos/cat.jpg", (4 << 20) + 1)
+        };
+        let entries =
+            [ListEntry::Directory(directory_info("photos/2026", 3)), ListEntry::File(file)];
         assert_eq!(
             entry_table(&entries, &NameBytes::default()).to_string(),
-            "ID     SIZE  CHUNKS  COPIES  MODIFIED (UTC)       NAME\n \
-              -        -       -       -  -                    photos/2026/\n \
-              7  4.0 MiB       2       3  2026-11-22 08:36:05  photos/cat.jpg\n"
+            "ID     SIZE  CHUNKS  COPIES  MODIFIED (UTC)       NAME\n -        -       -       -  \
+             -                    photos/2026/\n 7  4.0 MiB       2       3  2026-11-22 08:36:05  \
+             photos/cat.jpg\n"
         );
 
         let json = entries.each_ref().map(|entry| value(&EntryReport::from(entry)));
         assert_eq!(json[0], json!({ "type": "directory", "name": "photos/2026/", "entries": 3 }));
-        assert_eq!((&json[1]["type"], &json[1]["modified"]), (&"file".into(), &"2026-11-22T08:36:05Z".into()));
+        assert_eq!(
+            (&json[1]["type"], &json[1]["modified"]),
+            (&"file".into(), &"2026-11-22T08:36:05Z".into())
+        );
     }
 
     #[test]
     fn a_deleted_file_shows_for_how_long_it_can_be_restored() {
         let file = |reason| trash_item(ListEntry::File(file_info("photos/cat.jpg", 2048)), reason);
-        let directory = trash_item(ListEntry::Directory(directory_info("photos", 0)), RemovalReason::Deleted);
-        let files =
-            [directory, file(RemovalReason::Deleted), file(RemovalReason::Replaced), file(RemovalReason::Overwritten)];
+        let directory =
+            trash_item(ListEntry::Directory(directory_info("photos", 0)), RemovalReason::Deleted);
+        let files = [
+            directory,
+            file(RemovalReason::Deleted),
+            file(RemovalReason::Replaced),
+            file(RemovalReason::Overwritten),
+        ];
 
         assert_eq!(
             deleted_table(&files).to_string().lines().collect::<Vec<_>>(),
@@ -433,8 +489,14 @@ mod tests {
         );
 
         let json = files.each_ref().map(|file| value(&DeletedFileReport::from(file)));
-        assert_eq!(json.each_ref().map(|item| &item["reason"]), ["deleted", "deleted", "replaced", "overwritten"]);
-        assert_eq!((&json[0]["type"], &json[3]["revision"]), (&"directory".into(), &"7@230".into()));
+        assert_eq!(
+            json.each_ref().map(|item| &item["reason"]),
+            ["deleted", "deleted", "replaced", "overwritten"]
+        );
+        assert_eq!(
+            (&json[0]["type"], &json[3]["revision"]),
+            (&"directory".into(), &"7@230".into())
+        );
     }
 
     #[test]
@@ -450,7 +512,10 @@ mod tests {
         let without_size = OpenUpload { size_hint: None, ..with_size.clone() };
 
         assert_eq!(
-            upload_table(&[with_size, without_size.clone()]).to_string().lines().collect::<Vec<_>>(),
+            upload_table(&[with_size, without_size.clone()])
+                .to_string()
+                .lines()
+                .collect::<Vec<_>>(),
             [
                 "BLOB     SIZE  UPLOADED CHUNKS        IDLE  OPEN UPLOAD",
                 "   9   40 MiB          3 of 10  4 min 10 s  a",
@@ -463,7 +528,15 @@ mod tests {
     #[test]
     fn rows_are_printed_between_the_fields_of_the_report() {
         let empty_json = |more| json::line(&ListReport { entries: Vec::new(), more });
-        let format = Format::<()> { empty_json, json: |()| String::new(), text: &|_, _| String::new(), if_none: "" };
-        assert_eq!(format.around_rows(true), (r#""entries":"#.to_owned(), r#","more":true"#.to_owned()));
+        let format = Format::<()> {
+            empty_json,
+            json: |()| String::new(),
+            text: &|_, _| String::new(),
+            if_none: "",
+        };
+        assert_eq!(
+            format.around_rows(true),
+            (r#""entries":"#.to_owned(), r#","more":true"#.to_owned())
+        );
     }
 }

@@ -43,7 +43,8 @@ Examples:
   dfs-cli mount /mnt/dfs -d                 # until `dfs-cli umount /mnt/dfs`
   dfs-cli mount prod:photos photos --read-only
 
-Changes are durable, and other clients see them, after a few seconds, or when the program has closed the file or called fsync. Locks exclude all machines.";
+Changes are durable, and other clients see them, after a few seconds, or when the program has \
+                        closed the file or called fsync. Locks exclude all machines.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, allow_missing_positional = true)]
@@ -65,7 +66,8 @@ pub struct MountArgs {
     /// Let other users use the mount, as far as permissions allow
     #[arg(long)]
     allow_other: bool,
-    /// Show all files as yours, and let only grants decide [default, except for root and with --allow-other]
+    /// Show all files as yours, and let only grants decide [default, except for root and with
+    /// --allow-other]
     #[arg(long, conflicts_with_all = ["shared", "allow_other"])]
     personal: bool,
     /// Show the owners of files, and enforce their modes and ACLs
@@ -134,7 +136,8 @@ fn parse_cache_size(text: &str) -> Result<usize, String> {
 impl MountArgs {
     pub fn run(mut self) -> Result<(), Failure> {
         // Ignore an existing mount whose process has died.
-        let live_mount = MountPoint::find(&self.directory).filter(|mount| !matches!(mount.status(), Ok(None)));
+        let live_mount =
+            MountPoint::find(&self.directory).filter(|mount| !matches!(mount.status(), Ok(None)));
         if self.remount {
             let Some(mount) = live_mount else {
                 return Err(Failure::new(
@@ -143,7 +146,8 @@ impl MountArgs {
                 ));
             };
             let outcome = mount.remount(self.read_only, self.noexec);
-            return outcome.map_err(|cause| Failure::local_file("remount", &self.directory, &cause));
+            return outcome
+                .map_err(|cause| Failure::local_file("remount", &self.directory, &cause));
         }
         if self.if_absent && live_mount.is_some() {
             return Ok(());
@@ -158,8 +162,14 @@ impl MountArgs {
                 }
             }
             Some(local) => {
-                return Err(Failure::new(FailureKind::Usage, format_args!("{local} is not in a cluster"))
-                    .hint("write what to mount as dfs:PATH or CLUSTER:PATH, and the local directory after it"));
+                return Err(Failure::new(
+                    FailureKind::Usage,
+                    format_args!("{local} is not in a cluster"),
+                )
+                .hint(
+                    "write what to mount as dfs:PATH or CLUSTER:PATH, and the local directory \
+                     after it",
+                ));
             }
             None => {}
         }
@@ -172,7 +182,10 @@ impl MountArgs {
 
         // Raise the limit of file descriptors, because each open file may need a temporary file.
         let limit = rustix::process::getrlimit(Resource::Nofile);
-        let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+        let _ = rustix::process::setrlimit(
+            Resource::Nofile,
+            Rlimit { current: limit.maximum, ..limit },
+        );
 
         let log = tracing_subscriber::fmt()
             .with_env_filter("dfs_mount=info,dfs_transport::renewal=info,dfs_transport::world=warn")
@@ -180,8 +193,11 @@ impl MountArgs {
             .with_writer(io::stderr);
         let _ = log.finish().with(Repeats::default()).try_init();
 
-        // Make the mount the owner of its own and its client's tasks, so that it can still store its files after a task fails.
-        runtime::run(async |world| self.serve(&world.with_scope(world.scope.with_new_owner())).await)
+        // Make the mount the owner of its own and its client's tasks, so that it can still store
+        // its files after a task fails.
+        runtime::run(async |world| {
+            self.serve(&world.with_scope(world.scope.with_new_owner())).await
+        })
     }
 
     /// Mounts the cluster, and serves it until it is unmounted or a signal arrives.
@@ -201,18 +217,21 @@ impl MountArgs {
 
         let mut log = if self.detached { Some(self.open_log()?) } else { None };
         let settings = self.mount_settings(&cluster)?;
-        let hides_files = self.directory.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+        let hides_files =
+            self.directory.read_dir().is_ok_and(|mut entries| entries.next().is_some());
         let directory = absolute(&self.directory)?;
 
         let start_time = Instant::now();
         let start = async {
             loop {
-                let failure = match Mount::start(world, client.clone(), &directory, settings.clone()).await {
-                    Ok(mount) => return Ok(mount),
-                    Err(error) => self.explain(error),
-                };
+                let failure =
+                    match Mount::start(world, client.clone(), &directory, settings.clone()).await {
+                        Ok(mount) => return Ok(mount),
+                        Err(error) => self.explain(error),
+                    };
 
-                let may_wait = self.wait_in_background || (self.wait && start_time.elapsed() < timeout);
+                let may_wait =
+                    self.wait_in_background || (self.wait && start_time.elapsed() < timeout);
                 if failure.kind != FailureKind::Unavailable || !may_wait {
                     return Err(failure);
                 }
@@ -234,7 +253,10 @@ impl MountArgs {
 
         let panics = inject_panics(world, self.panic_on_signal);
         if hides_files {
-            note(format_args!("the files in {} are hidden until it is unmounted", self.directory.display()));
+            note(format_args!(
+                "the files in {} are hidden until it is unmounted",
+                self.directory.display()
+            ));
         }
         match log {
             Some(log) => leave_terminal(log),
@@ -264,11 +286,17 @@ impl MountArgs {
     /// Converts the options into the mount's settings. `cluster` is the cluster's absolute path.
     fn mount_settings(&self, cluster: &Path) -> Result<MountSettings, Failure> {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let is_personal = self.personal || !(self.shared || self.allow_other || rustix::process::geteuid().is_root());
+        let is_personal = self.personal
+            || !(self.shared || self.allow_other || rustix::process::geteuid().is_root());
 
-        // Use a source other than the one in fstab: `mount -a` skips a line whose source is mounted, even if its process has died.
+        // Use a source other than the one in fstab: `mount -a` skips a line whose source is
+        // mounted, even if its process has died.
         let source = self.source_name.clone().unwrap_or_else(|| {
-            format!("{}:/{}", cluster.display(), self.prefix.as_ref().map(ToString::to_string).unwrap_or_default())
+            format!(
+                "{}:/{}",
+                cluster.display(),
+                self.prefix.as_ref().map(ToString::to_string).unwrap_or_default()
+            )
         });
 
         Ok(MountSettings {
@@ -289,12 +317,16 @@ impl MountArgs {
     /// Opens the log file of a background mount for appending, and creates its directory.
     fn open_log(&self) -> Result<File, Failure> {
         // Fall back to /var/log, because a mount at boot has no home directory.
-        let default_path =
-            || BaseDirectory::State.path().map_or("/var/log/dfs-mount.log".into(), |state| state.join("mount.log"));
+        let default_path = || {
+            BaseDirectory::State
+                .path()
+                .map_or("/var/log/dfs-mount.log".into(), |state| state.join("mount.log"))
+        };
         let path = self.log.clone().unwrap_or_else(default_path);
 
-        let write_failure =
-            |cause: io::Error| Failure::local_file("write", &path, &cause).hint("choose another file with --log");
+        let write_failure = |cause: io::Error| {
+            Failure::local_file("write", &path, &cause).hint("choose another file with --log")
+        };
         if let Some(directory) = path.parent() {
             std::fs::create_dir_all(directory).map_err(write_failure)?;
         }
@@ -307,19 +339,25 @@ impl MountArgs {
 
         match error {
             MountError::Client(error) => error.into(),
-            MountError::NoPrefix(ref name) => {
-                Failure::new(FailureKind::NotFound, &error).hint(format_args!("create it: dfs-cli mkdir {name}"))
+            MountError::NoPrefix(ref name) => Failure::new(FailureKind::NotFound, &error)
+                .hint(format_args!("create it: dfs-cli mkdir {name}")),
+            MountError::MountPoint(cause) => {
+                Failure::local_file("mount on", &self.directory, &cause)
             }
-            MountError::MountPoint(cause) => Failure::local_file("mount on", &self.directory, &cause),
-            MountError::AlreadyMounted => Failure::new(FailureKind::AlreadyExists, error)
-                .hint(format_args!("unmount it first: dfs-cli umount {}", self.directory.display())),
+            MountError::AlreadyMounted => Failure::new(FailureKind::AlreadyExists, error).hint(
+                format_args!("unmount it first: dfs-cli umount {}", self.directory.display()),
+            ),
             MountError::TemporaryDirectory(cause) => {
                 Failure::local_file("write to", &self.temp_dir, &cause).hint(OTHER_DIRECTORY)
             }
-            MountError::HidesTemporaryDirectory => Failure::new(FailureKind::Usage, error).hint(OTHER_DIRECTORY),
+            MountError::HidesTemporaryDirectory => {
+                Failure::new(FailureKind::Usage, error).hint(OTHER_DIRECTORY)
+            }
             MountError::Kernel(cause) => {
                 Failure::new(FailureKind::Refused, format_args!("cannot mount: {}", plain(&cause)))
-                    .hint("mounting needs /dev/fuse, and either root or fusermount3 (package fuse3)")
+                    .hint(
+                        "mounting needs /dev/fuse, and either root or fusermount3 (package fuse3)",
+                    )
             }
             MountError::Failed(_) => Failure::new(FailureKind::Other, error)
                 .hint("mount the directory again; the log names the files whose changes are lost"),
@@ -366,14 +404,17 @@ fn start_in_background() -> Result<(), Failure> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg0("dfs-cli").args(["mount", "--detached"]).args(&arguments[2..]);
 
-        // The child writes to standard output when it is ready. If the pipe closes first, the child has exited.
+        // The child writes to standard output when it is ready. If the pipe closes first, the child
+        // has exited.
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
-        let is_ready = child.stdout.take().is_some_and(|mut output| output.read_exact(&mut [0]).is_ok());
+        let is_ready =
+            child.stdout.take().is_some_and(|mut output| output.read_exact(&mut [0]).is_ok());
         Ok(if is_ready { Some(0) } else { child.wait()?.code() })
     };
 
-    let code = start()
-        .map_err(|cause| Failure::new(FailureKind::Other, format_args!("cannot start a process: {}", plain(&cause))))?;
+    let code = start().map_err(|cause| {
+        Failure::new(FailureKind::Other, format_args!("cannot start a process: {}", plain(&cause)))
+    })?;
 
     match code.and_then(crate::command::exit::kind_of) {
         _ if code == Some(0) => Ok(()),

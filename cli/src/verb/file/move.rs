@@ -20,7 +20,9 @@ Examples:
   dfs-cli move photos/cat.jpg photos/tom.jpg
   dfs-cli mv photos/2025 photos/2026 archive/
 
-All names are in one cluster. Each move is atomic, also for a directory with everything below it. It never replaces an existing file. Uploads that are in progress keep their names.";
+All names are in one cluster. Each move is atomic, also for a directory with everything below it. \
+                        It never replaces an existing file. Uploads that are in progress keep \
+                        their names.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -43,11 +45,20 @@ pub struct MoveArgs {
 
 impl MoveArgs {
     pub fn run(self) -> Result<(), Failure> {
-        // A mix of paths with and without a cluster prefix, or `.`, means that the user named a local path.
-        let looks_local = |path: &RemotePath| path.is_bare() != self.paths[0].is_bare() || path.is_current_directory();
+        // A mix of paths with and without a cluster prefix, or `.`, means that the user named a
+        // local path.
+        let looks_local = |path: &RemotePath| {
+            path.is_bare() != self.paths[0].is_bare() || path.is_current_directory()
+        };
         if self.paths.iter().any(looks_local) {
-            return Err(Failure::new(FailureKind::Usage, "files cannot be moved from or to this machine")
-                .hint("use `dfs-cli cp` and delete the source; within a cluster, begin all names alike, and write the root as /"));
+            return Err(Failure::new(
+                FailureKind::Usage,
+                "files cannot be moved from or to this machine",
+            )
+            .hint(
+                "use `dfs-cli cp` and delete the source; within a cluster, begin all names alike, \
+                 and write the root as /",
+            ));
         }
         if let Some(target) = self.paths.last() {
             target.check_new()?;
@@ -56,7 +67,10 @@ impl MoveArgs {
         run_with_client(
             |world| self.cluster.of(&self.paths)?.client(world),
             async |_, client| {
-                for_each(&self.plan(client).await?, async |(from, to)| self.rename(client, from, to).await).await
+                for_each(&self.plan(client).await?, async |(from, to)| {
+                    self.rename(client, from, to).await
+                })
+                .await
             },
         )
     }
@@ -75,7 +89,8 @@ impl MoveArgs {
         let mut moves = Vec::new();
         for source in sources {
             let base = source.below_root()?.base();
-            let new_name = if is_directory { target.join(base)? } else { target.below_root()?.clone() };
+            let new_name =
+                if is_directory { target.join(base)? } else { target.below_root()?.clone() };
             moves.push((source.clone(), new_name));
         }
 
@@ -83,7 +98,12 @@ impl MoveArgs {
         Ok(moves)
     }
 
-    async fn rename(&self, client: &Client, source: &RemotePath, to: &FileName) -> Result<(), Failure> {
+    async fn rename(
+        &self,
+        client: &Client,
+        source: &RemotePath,
+        to: &FileName,
+    ) -> Result<(), Failure> {
         let from = source.below_root()?;
         if source.is_directory() {
             // The name ends with a slash, so fail unless it is a directory.
@@ -107,20 +127,24 @@ fn explain(error: ClientError, from: &FileName, to: &FileName) -> Failure {
         ClientError::NotFound { .. } => {
             Failure::new(FailureKind::NotFound, format_args!("no such file or directory: {from}"))
         }
-        ClientError::NameExists { .. } => Failure::new(FailureKind::AlreadyExists, format_args!("{to} already exists"))
-            .hint("choose another name, or delete or move that file first"),
+        ClientError::NameExists { .. } => {
+            Failure::new(FailureKind::AlreadyExists, format_args!("{to} already exists"))
+                .hint("choose another name, or delete or move that file first")
+        }
         ClientError::Refused(Refusal::NameConflict) => {
             let message = format!("cannot move {from} to {to}: the new name is below a file");
             Failure::new(FailureKind::AlreadyExists, message).hint("choose another name")
         }
-        ClientError::Refused(refusal @ Refusal::MoveIntoItself) => {
-            Failure::new(FailureKind::Refused, format_args!("cannot move {from} to {to}: {refusal}"))
-                .hint(format_args!("choose a name outside of {from}"))
-        }
-        ClientError::Refused(refusal @ (Refusal::NameTooLong | Refusal::TooDeep)) => {
-            Failure::new(FailureKind::Refused, format_args!("cannot move {from} to {to}: {refusal}"))
-                .hint("choose a shorter name")
-        }
+        ClientError::Refused(refusal @ Refusal::MoveIntoItself) => Failure::new(
+            FailureKind::Refused,
+            format_args!("cannot move {from} to {to}: {refusal}"),
+        )
+        .hint(format_args!("choose a name outside of {from}")),
+        ClientError::Refused(refusal @ (Refusal::NameTooLong | Refusal::TooDeep)) => Failure::new(
+            FailureKind::Refused,
+            format_args!("cannot move {from} to {to}: {refusal}"),
+        )
+        .hint("choose a shorter name"),
         other => other.into(),
     }
 }
@@ -135,10 +159,22 @@ mod tests {
         let to = FileName::new("b/c").unwrap();
 
         for (error, kind, word) in [
-            (ClientError::NameExists { name: to.clone() }, FailureKind::AlreadyExists, "b/c already exists"),
-            (ClientError::Refused(Refusal::NameConflict), FailureKind::AlreadyExists, "below a file"),
+            (
+                ClientError::NameExists { name: to.clone() },
+                FailureKind::AlreadyExists,
+                "b/c already exists",
+            ),
+            (
+                ClientError::Refused(Refusal::NameConflict),
+                FailureKind::AlreadyExists,
+                "below a file",
+            ),
             (ClientError::Refused(Refusal::MoveIntoItself), FailureKind::Refused, "into itself"),
-            (ClientError::Refused(Refusal::NameTooLong), FailureKind::Refused, "exceed 32768 bytes"),
+            (
+                ClientError::Refused(Refusal::NameTooLong),
+                FailureKind::Refused,
+                "exceed 32768 bytes",
+            ),
         ] {
             let failure = explain(error, &from, &to);
             assert_eq!(failure.kind, kind);

@@ -23,7 +23,9 @@ Examples:
   dfs-cli purge -r videos
   dfs-cli purge --all --yes
 
-Purged files cannot be restored, and running downloads of them fail. Files that exist are not changed. What is deleted while the command waits for your answer is purged too.
+Purged files cannot be restored, and running downloads of them fail. Files that exist are not \
+                        changed. What is deleted while the command waits for your answer is \
+                        purged too.
 
 The space is free within five minutes, except for bytes that copies or hard links still use.";
 
@@ -82,7 +84,12 @@ impl PurgeArgs {
     }
 
     /// Counts the selected files in the trash, asks for confirmation, and purges them.
-    async fn purge(&self, world: &World, client: &Client, selections: Vec<Selection>) -> Result<Purged, Failure> {
+    async fn purge(
+        &self,
+        world: &World,
+        client: &Client,
+        selections: Vec<Selection>,
+    ) -> Result<Purged, Failure> {
         let totals = client.tree().count_deleted(&selections).await?;
         if totals.files + totals.directories == 0 {
             return self.target.nothing_found(&selections);
@@ -101,14 +108,14 @@ impl Target {
         let Some(path) = self.name.clone().map(RemotePath::from).or(self.path.clone()) else {
             return Ok(vec![Selection::Prefix(NameBytes::default())]);
         };
-        path.below_root().map_err(|failure| failure.hint("name a file or directory, or use --all"))?;
+        path.below_root()
+            .map_err(|failure| failure.hint("name a file or directory, or use --all"))?;
 
         match path.file() {
             _ if is_recursive => Ok(path.selections()),
             Some(name) => Ok(vec![Selection::File(name.clone())]),
-            None => {
-                Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory")).hint("purge it with -r"))
-            }
+            None => Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory"))
+                .hint("purge it with -r")),
         }
     }
 
@@ -122,7 +129,9 @@ impl Target {
             FailureKind::NotFound,
             format_args!("there is no deleted file {}", Selection::describe(selections)),
         )
-        .hint("see `dfs-cli list --deleted`; delete existing files first, and use -r for a directory"))
+        .hint(
+            "see `dfs-cli list --deleted`; delete existing files first, and use -r for a directory",
+        ))
     }
 }
 
@@ -140,25 +149,35 @@ mod tests {
     fn the_question_says_what_would_be_purged() {
         let totals = Removal { files: 3, bytes: 2048, ..Removal::default() };
         let question = totals.purge_question(&selections("a", false).unwrap());
-        assert_eq!(question, "purge 3 deleted files (2 KiB) named a? This cannot be undone. [y/N] ");
+        assert_eq!(
+            question,
+            "purge 3 deleted files (2 KiB) named a? This cannot be undone. [y/N] "
+        );
 
         let all = Target { all: true, ..Target::default() }.selections(false).unwrap();
         assert!(totals.purge_question(&all).contains("(2 KiB) in the whole cluster?"));
 
-        let question = Removal { directories: 1, ..totals }.purge_question(&selections("a", true).unwrap());
+        let question =
+            Removal { directories: 1, ..totals }.purge_question(&selections("a", true).unwrap());
         assert!(question.contains("and 1 directory named a or below a/?"), "{question}");
     }
 
     #[test]
     fn the_root_is_purged_only_with_all_and_a_directory_only_with_r() {
         for (name, is_recursive) in [("/", true), ("", true), ("a/", false)] {
-            assert_eq!(selections(name, is_recursive).unwrap_err().kind, FailureKind::Usage, "{name}");
+            assert_eq!(
+                selections(name, is_recursive).unwrap_err().kind,
+                FailureKind::Usage,
+                "{name}"
+            );
         }
     }
 
     #[test]
     fn nothing_to_purge_is_an_error_unless_all_was_asked_for() {
-        let kind = |all| Target { all, ..Target::default() }.nothing_found(&[]).err().map(|failure| failure.kind);
+        let kind = |all| {
+            Target { all, ..Target::default() }.nothing_found(&[]).err().map(|failure| failure.kind)
+        };
         assert_eq!([false, true].map(kind), [Some(FailureKind::NotFound), None]);
     }
 

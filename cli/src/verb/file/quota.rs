@@ -20,10 +20,13 @@ Examples:
   dfs-cli quota projects/x --bytes 2TiB --files 1M
   dfs-cli quota projects/x --files none       lift one limit
   dfs-cli quota projects/x --none             lift both
-  dfs-cli quota projects/x                    its limits and usage, and those of the directories above it
+  dfs-cli quota projects/x                    its limits and usage, and those of the directories \
+                        above it
   dfs-cli quota                               all quotas
 
-A quota limits the stored bytes, without replicas, and the number of files and directories. Unfinished uploads count, and deleted files do not. A quota may be below the usage: then only what adds to it is refused, with exit code 12.";
+A quota limits the stored bytes, without replicas, and the number of files and directories. \
+                        Unfinished uploads count, and deleted files do not. A quota may be below \
+                        the usage: then only what adds to it is refused, with exit code 12.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, group = ArgGroup::new("directory"))]
@@ -73,7 +76,8 @@ impl QuotaArgs {
 
     /// Applies the change, if there is one, and returns the quotas that apply to `path`.
     ///
-    /// Without a path, it returns all quotas. If the user may change the quota but not read the usage, it prints the new quota and returns `None`.
+    /// Without a path, it returns all quotas. If the user may change the quota but not read the
+    /// usage, it prints the new quota and returns `None`.
     async fn change_and_fetch(
         &self,
         tree: &Tree,
@@ -82,7 +86,11 @@ impl QuotaArgs {
         let Some(path) = path else { return Ok(Some(all_quotas(tree).await?)) };
 
         let new_quota = match self.change() {
-            Some(change) => Some(tree.set_quota(path.target(), change).await.map_err(|error| explain(error, path))?),
+            Some(change) => Some(
+                tree.set_quota(path.target(), change)
+                    .await
+                    .map_err(|error| explain(error, path))?,
+            ),
             None => None,
         };
 
@@ -132,7 +140,9 @@ async fn all_quotas(tree: &Tree) -> Result<Vec<QuotaInfo>, ClientError> {
 /// Converts the error of a quota request into a failure with a hint for the user.
 fn explain(error: ClientError, path: &RemotePath) -> Failure {
     match error {
-        ClientError::NotFound { .. } => path.not_found().hint("`dfs-cli mkdir` creates a directory"),
+        ClientError::NotFound { .. } => {
+            path.not_found().hint("`dfs-cli mkdir` creates a directory")
+        }
         ClientError::Refused(Refusal::NotDirectory) => {
             Failure::new(FailureKind::Refused, format_args!("{path} is a file"))
                 .hint("only a directory can have a quota")
@@ -142,7 +152,8 @@ fn explain(error: ClientError, path: &RemotePath) -> Failure {
 }
 
 fn table(quotas: &[QuotaInfo]) -> Table<7> {
-    let mut table = Table::new([">FULL", ">STORED", ">RESERVED", ">FILES", ">TRASH", ">ID", "DIRECTORY"]);
+    let mut table =
+        Table::new([">FULL", ">STORED", ">RESERVED", ">FILES", ">TRASH", ">ID", "DIRECTORY"]);
     for info in quotas {
         let usage_text = |kind, show: fn(u64) -> String| {
             let usage = show(info.used.of(kind));
@@ -186,10 +197,12 @@ pub fn file_limit(text: &str) -> Result<LimitChange, &'static str> {
     }
 
     let units = [("k", 1_000), ("K", 1_000), ("M", 1_000_000), ("G", 1_000_000_000), ("", 1)];
-    let files = units
-        .into_iter()
-        .find_map(|(suffix, factor)| text.strip_suffix(suffix)?.parse::<u64>().ok()?.checked_mul(factor));
-    files.map(|files| LimitChange::Set(Some(files))).ok_or("write a whole number such as 5000, 20k or 1M, or none")
+    let files = units.into_iter().find_map(|(suffix, factor)| {
+        text.strip_suffix(suffix)?.parse::<u64>().ok()?.checked_mul(factor)
+    });
+    files
+        .map(|files| LimitChange::Set(Some(files)))
+        .ok_or("write a whole number such as 5000, 20k or 1M, or none")
 }
 
 #[cfg(test)]
@@ -201,7 +214,8 @@ mod tests {
 
     /// Parses the arguments of `quota`, and returns the change that they request.
     fn change(arguments: &str) -> Result<Option<QuotaChange>, clap::Error> {
-        let line = CommandLine::try_parse_from(format!("dfs-cli quota {arguments}").split_whitespace())?;
+        let line =
+            CommandLine::try_parse_from(format!("dfs-cli quota {arguments}").split_whitespace())?;
         let Verb::Quota(arguments) = line.verb else { panic!("another verb") };
         Ok(arguments.change())
     }
@@ -215,11 +229,22 @@ mod tests {
             ("/ --files 0", Some(1), Some(0)),
             ("-n a --none", None, None),
         ] {
-            assert_eq!(old.changed(change(arguments).unwrap().unwrap()), Quota { bytes, files }, "{arguments}");
+            assert_eq!(
+                old.changed(change(arguments).unwrap().unwrap()),
+                Quota { bytes, files },
+                "{arguments}"
+            );
         }
 
         assert_eq!([change("").unwrap(), change("a").unwrap()], [None, None]);
-        for wrong in ["--bytes 1KiB", "--none", "a --none --files 1", "a --files 1.5M", "a --bytes 1GB", "a -n b"] {
+        for wrong in [
+            "--bytes 1KiB",
+            "--none",
+            "a --none --files 1",
+            "a --files 1.5M",
+            "a --bytes 1GB",
+            "a -n b",
+        ] {
             assert!(change(wrong).is_err(), "{wrong}");
         }
     }

@@ -23,9 +23,13 @@ Examples:
   dfs-cli replication photos --copies 4
   dfs-cli replication photos --inherit
 
-For a directory, all files below it get the number, also those that had more copies, except in directories with a number of their own. New uploads inherit the number, and copies get at least this number. Files that are moved keep theirs.
+For a directory, all files below it get the number, also those that had more copies, except in \
+                        directories with a number of their own. New uploads inherit the number, \
+                        and copies get at least this number. Files that are moved keep theirs.
 
-Older versions, parts of multipart uploads and the trash follow, also for a single name. Files in snapshots follow if an administrator runs the command. A locked version never gets fewer copies; the command then changes all others, and fails.";
+Older versions, parts of multipart uploads and the trash follow, also for a single name. Files in \
+                        snapshots follow if an administrator runs the command. A locked version \
+                        never gets fewer copies; the command then changes all others, and fails.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -54,14 +58,20 @@ pub struct ReplicationArgs {
 
 impl ReplicationArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let path = self.name.clone().map(RemotePath::from).or(self.path.clone()).unwrap_or_default();
-        let name = path.below_root().map_err(|failure| failure.hint("the setting replication is that of the root"))?;
+        let path =
+            self.name.clone().map(RemotePath::from).or(self.path.clone()).unwrap_or_default();
+        let name = path
+            .below_root()
+            .map_err(|failure| failure.hint("the setting replication is that of the root"))?;
 
         run_with_client(
             |world| self.cluster.of([&path])?.client(world),
             async |_, client| {
                 if self.copies.is_none() && !self.inherit {
-                    return print(format_args!("{}\n", client.tree().replication(name.clone()).await?.copies));
+                    return print(format_args!(
+                        "{}\n",
+                        client.tree().replication(name.clone()).await?.copies
+                    ));
                 }
                 self.change(client, name).await
             },
@@ -79,7 +89,8 @@ impl ReplicationArgs {
         let replication = match client.tree().set_replication(name.clone(), self.copies).await {
             // A deleted S3 key can still have older versions, so apply the change to those.
             Err(error @ ClientError::NotFound { .. }) if !self.new_only => {
-                let outcome = client.tree().apply_replication(name, self.copies, self.copies).await?;
+                let outcome =
+                    client.tree().apply_replication(name, self.copies, self.copies).await?;
                 let has_no_references = outcome.changed.is_empty() && outcome.unchanged.is_empty();
                 return if has_no_references { Err(error.into()) } else { report(&outcome) };
             }
@@ -98,7 +109,12 @@ impl ReplicationArgs {
         } else if replication.is_directory {
             change_files(client, name, replication.copies).await
         } else {
-            report(&client.tree().apply_replication(name, self.copies, Some(replication.copies)).await?)
+            report(
+                &client
+                    .tree()
+                    .apply_replication(name, self.copies, Some(replication.copies))
+                    .await?,
+            )
         }
     }
 }
@@ -114,8 +130,9 @@ async fn change_files(client: &Client, directory: &FileName, copies: u8) -> Resu
     };
 
     let outcome = client.tree().inherit_replication(directory, copies, count_file).await;
-    let mut outcome =
-        outcome.map_err(|error| Failure::from(error).hint("run the same command again to change the other files"))?;
+    let mut outcome = outcome.map_err(|error| {
+        Failure::from(error).hint("run the same command again to change the other files")
+    })?;
 
     // Report the number of changed files even if it is zero.
     outcome.changed.entry(ReferenceKind::File).or_default();
@@ -127,11 +144,18 @@ async fn change_files(client: &Client, directory: &FileName, copies: u8) -> Resu
 /// Fails if a file or an older version keeps its old factor. Other kinds only cause a note.
 fn report(outcome: &AppliedReplication) -> Result<(), Failure> {
     if !outcome.changed.is_empty() {
-        let counts: Vec<_> = outcome.changed.iter().map(|(kind, number)| counted(*kind, *number)).collect();
-        note(format_args!("applied to {}; `dfs-cli status` shows the progress of their copies", counts.join(", ")));
+        let counts: Vec<_> =
+            outcome.changed.iter().map(|(kind, number)| counted(*kind, *number)).collect();
+        note(format_args!(
+            "applied to {}; `dfs-cli status` shows the progress of their copies",
+            counts.join(", ")
+        ));
     }
     if outcome.is_partial {
-        note("not applied to older versions, parts and the trash: the metadata leader runs an earlier release");
+        note(
+            "not applied to older versions, parts and the trash: the metadata leader runs an \
+             earlier release",
+        );
     }
 
     let mut failure = None;

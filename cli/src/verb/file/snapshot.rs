@@ -14,7 +14,9 @@ use dfs_client::report::moment::utc;
 use dfs_client::report::{DifferenceReport, SnapshotReport, SnapshotRootReport};
 use dfs_client::{Client, FileName, RollbackRequest, World};
 use dfs_core::unit::ByteCount;
-use dfs_core::wire::metadata::{Difference, SnapshotAction, SnapshotEvent, SnapshotInfo, SnapshotSchedule};
+use dfs_core::wire::metadata::{
+    Difference, SnapshotAction, SnapshotEvent, SnapshotInfo, SnapshotSchedule,
+};
 use std::cell::Cell;
 
 const EXAMPLES: &str = "\
@@ -26,7 +28,8 @@ Examples:
   dfs-cli snapshot restore projects before-upgrade
   dfs-cli snapshot delete projects before-upgrade
 
-Commands that read files also take DIRECTORY/.snapshots/NAME/FILE. The whole tree is the directory dfs:/. See docs/SNAPSHOTS.md.";
+Commands that read files also take DIRECTORY/.snapshots/NAME/FILE. The whole tree is the directory \
+                        dfs:/. See docs/SNAPSHOTS.md.";
 
 /// A rollback reports its progress after this many names.
 const NAMES_PER_NOTE: u64 = 10_000;
@@ -153,7 +156,9 @@ impl SnapshotArgs {
             | Hold(arguments)
             | Release(arguments)
             | Diff(DiffArgs { from: arguments, .. })
-            | Restore(RestoreArgs { from: arguments, .. }) => (Some(&arguments.directory), &arguments.cluster),
+            | Restore(RestoreArgs { from: arguments, .. }) => {
+                (Some(&arguments.directory), &arguments.cluster)
+            }
             Schedule(arguments) => (Some(&arguments.directory), &arguments.cluster),
             List(arguments) => (arguments.directory.as_ref(), &arguments.cluster),
         };
@@ -163,22 +168,32 @@ impl SnapshotArgs {
             async |world, client| {
                 let snapshots = client.snapshots(directory.and_then(|path| path.name.clone()));
                 let change = async |name: &str, action| {
-                    snapshots.change(name, action).await.map(|()| SnapshotEvent::Changed(name.to_owned(), action))
+                    snapshots
+                        .change(name, action)
+                        .await
+                        .map(|()| SnapshotEvent::Changed(name.to_owned(), action))
                 };
 
                 let event = match &self.verb {
-                    Create(arguments) => SnapshotEvent::Created(snapshots.create(&arguments.name).await?.name),
+                    Create(arguments) => {
+                        SnapshotEvent::Created(snapshots.create(&arguments.name).await?.name)
+                    }
                     Delete(arguments) => change(&arguments.name, SnapshotAction::Delete).await?,
                     Hold(arguments) => change(&arguments.name, SnapshotAction::Hold).await?,
                     Release(arguments) => change(&arguments.name, SnapshotAction::Release).await?,
                     &Schedule(ScheduleArgs { hourly, daily, weekly, monthly, .. }) => {
                         let schedule = SnapshotSchedule { hourly, daily, weekly, monthly };
-                        snapshots.set_schedule(schedule).await.map(|()| SnapshotEvent::Scheduled(schedule))?
+                        snapshots
+                            .set_schedule(schedule)
+                            .await
+                            .map(|()| SnapshotEvent::Scheduled(schedule))?
                     }
                     List(arguments) => return arguments.run(client).await,
                     Diff(arguments) => {
                         return print_differences(
-                            snapshots.diff(&arguments.from.name, arguments.later.as_deref()).await?,
+                            snapshots
+                                .diff(&arguments.from.name, arguments.later.as_deref())
+                                .await?,
                             arguments.json,
                         );
                     }
@@ -199,7 +214,8 @@ impl ListArgs {
             // Check that the directory exists, and keep only the snapshot roots at or above it.
             path.select(client).await?;
             roots.retain(|root| {
-                root.directory.is_empty() || path.prefix().starts_with(&[&root.directory[..], b"/"].concat())
+                root.directory.is_empty()
+                    || path.prefix().starts_with(&[&root.directory[..], b"/"].concat())
             });
         }
 
@@ -208,10 +224,13 @@ impl ListArgs {
         }
 
         for root in roots {
-            let snapshots = client.snapshots(FileName::new(root.directory.clone()).ok()).list().await?;
-            let mut table = Table::new(["SNAPSHOT", "TAKEN (UTC)", "BY", ">FILES", ">SIZE", "HELD"]);
+            let snapshots =
+                client.snapshots(FileName::new(root.directory.clone()).ok()).list().await?;
+            let mut table =
+                Table::new(["SNAPSHOT", "TAKEN (UTC)", "BY", ">FILES", ">SIZE", "HELD"]);
             for info @ SnapshotInfo { name, time, files, bytes, is_held, .. } in &snapshots {
-                let creator = SnapshotReport::from(info.clone()).by.unwrap_or("schedule".to_owned());
+                let creator =
+                    SnapshotReport::from(info.clone()).by.unwrap_or("schedule".to_owned());
                 table.row([
                     name,
                     &utc(*time),
@@ -224,7 +243,12 @@ impl ListArgs {
 
             let name = root.directory.or_root();
             let kept_bytes = ByteCount(root.kept_bytes);
-            let text = || format!("{name}: only snapshots keep {kept_bytes}; schedule: {}\n{table}\n", root.schedule);
+            let text = || {
+                format!(
+                    "{name}: only snapshots keep {kept_bytes}; schedule: {}\n{table}\n",
+                    root.schedule
+                )
+            };
             show(self.json, || SnapshotRootReport::new(&root, &snapshots), text)?;
         }
         Ok(())
@@ -235,9 +259,14 @@ impl RestoreArgs {
     async fn run(&self, world: &World, client: &Client) -> Result<(), Failure> {
         let NamedArgs { directory, name, .. } = &self.from;
         let snapshots = client.snapshots(directory.name.clone());
-        let request = RollbackRequest { snapshot: name.clone(), part: self.path.clone(), to: self.to.clone() };
+        let request = RollbackRequest {
+            snapshot: name.clone(),
+            part: self.path.clone(),
+            to: self.to.clone(),
+        };
 
-        // A restore in place changes existing files, so ask first, and take a snapshot that can undo it.
+        // A restore in place changes existing files, so ask first, and take a snapshot that can
+        // undo it.
         if self.to.is_none() {
             let differences = snapshots.plan_rollback(&request).await?;
             if self.dry_run || differences.is_empty() {
@@ -248,8 +277,10 @@ impl RestoreArgs {
             }
 
             check_can_confirm(self.yes)?;
-            let question =
-                format!("undo {} in {directory}? [y/N] ", count(differences.len() as u64, "change", "changes"));
+            let question = format!(
+                "undo {} in {directory}? [y/N] ",
+                count(differences.len() as u64, "change", "changes")
+            );
             if !self.yes && !confirmed(world, question).await? {
                 return Err(Failure::new(FailureKind::Other, "nothing was restored"));
             }

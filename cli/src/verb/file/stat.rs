@@ -1,6 +1,7 @@
 //! `stat`: shows a file or directory, and optionally a file's chunks with their storage nodes.
 //!
-//! Chunks are shown in groups. A group is up to 16 consecutive chunks that are placed on the same storage nodes.
+//! Chunks are shown in groups. A group is up to 16 consecutive chunks that are placed on the same
+//! storage nodes.
 
 pub mod directory;
 
@@ -29,7 +30,9 @@ Examples:
   dfs-cli stat photos/2026/cat.jpg --chunks
   dfs-cli stat photos/2026/cat.jpg --json | jq '.groups[].chunks[].holders'
 
-The inode number identifies the file for its whole life, whatever its names. The revision identifies its present bytes. A chunk is named BLOB:INDEX, which `dfs-cli why` explains.";
+The inode number identifies the file for its whole life, whatever its names. The revision \
+                        identifies its present bytes. A chunk is named BLOB:INDEX, which `dfs-cli \
+                        why` explains.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -58,21 +61,31 @@ impl StatArgs {
     async fn show(&self, client: &Client, path: &RemotePath) -> Result<(), Failure> {
         let target = path.target();
         match client.tree().find(target).await? {
-            Some(ListEntry::Directory(info)) => directory::show(client, path, &info, self.json).await,
-            Some(ListEntry::File(file)) if !path.is_directory() => self.show_file(client, &file).await,
+            Some(ListEntry::Directory(info)) => {
+                directory::show(client, path, &info, self.json).await
+            }
+            Some(ListEntry::File(file)) if !path.is_directory() => {
+                self.show_file(client, &file).await
+            }
             _ => Err(path.not_found()),
         }
     }
 
     async fn show_file(&self, client: &Client, file: &FileInfo) -> Result<(), Failure> {
-        let blobs = if self.json || self.chunks { FileBlob::of(client, file).await? } else { Vec::new() };
+        let blobs =
+            if self.json || self.chunks { FileBlob::of(client, file).await? } else { Vec::new() };
         if !self.json {
             print(heading(file))?;
-            return for_each_group(client, file, &blobs, |blob, group, _| print(group_text(blob, group))).await;
+            return for_each_group(client, file, &blobs, |blob, group, _| {
+                print(group_text(blob, group))
+            })
+            .await;
         }
 
-        // Print the groups as they arrive, because a large file's groups may not fit in memory. So print the report without its closing brackets first.
-        let empty_report = json::line(&StatReport { file: FileReport::from(file), groups: Vec::new() });
+        // Print the groups as they arrive, because a large file's groups may not fit in memory. So
+        // print the report without its closing brackets first.
+        let empty_report =
+            json::line(&StatReport { file: FileReport::from(file), groups: Vec::new() });
         print(empty_report.trim_end_matches("]}"))?;
         for_each_group(client, file, &blobs, |blob, group, is_first| {
             let group = json::line(&GroupReport::new(group, blob.size, blob.chunk_size));
@@ -103,7 +116,11 @@ fn heading(file: &FileInfo) -> String {
         ("copies", file.replication.to_string()),
         ("modified", format!("{} UTC", utc(file.attributes.modified))),
         ("changed", format!("{} UTC", utc(file.changed))),
-        ("mode", posix_mode(&file.attributes, &file.extended).map_or("-".to_owned(), |mode| format!("{mode}{acl}"))),
+        (
+            "mode",
+            posix_mode(&file.attributes, &file.extended)
+                .map_or("-".to_owned(), |mode| format!("{mode}{acl}")),
+        ),
     ])
 }
 
@@ -130,7 +147,12 @@ mod tests {
         let lines: Vec<&str> = heading.lines().collect();
         assert_eq!(
             lines[1..5],
-            ["type       character device 1, 3", "inode      7", "revision   7@230", "links      2"]
+            [
+                "type       character device 1, 3",
+                "inode      7",
+                "revision   7@230",
+                "links      2"
+            ]
         );
         assert!(lines.contains(&"changed    1970-01-01 00:00:01 UTC"), "{heading}");
     }
@@ -158,13 +180,17 @@ mod tests {
 
         assert_eq!(
             group_text(&blob, &group),
-            "group 1 of blob 12 (epoch 2)\n  12:16         64 KiB  abababababab…  storage-1, storage-3\n"
+            "group 1 of blob 12 (epoch 2)\n  12:16         64 KiB  abababababab…  storage-1, \
+             storage-3\n"
         );
 
         let report = GroupReport::new(&group, blob.size, blob.chunk_size);
         let json = value(&report);
         let chunk = &json["chunks"][0];
-        assert_eq!((&json["group"], &chunk["chunk"], &chunk["epoch"]), (&1.into(), &16.into(), &2.into()));
+        assert_eq!(
+            (&json["group"], &chunk["chunk"], &chunk["epoch"]),
+            (&1.into(), &16.into(), &2.into())
+        );
         assert_eq!((&chunk["holders"], &chunk["verified"]), (&json!([1, 3]), &json!([1])));
 
         let opening = json::line(&StatReport { file: FileReport::from(&file), groups: Vec::new() });

@@ -1,4 +1,5 @@
-//! `sync`: makes a directory equal to another one. Each may be local or in a cluster, but not both local.
+//! `sync`: makes a directory equal to another one. Each may be local or in a cluster, but not both
+//! local.
 
 pub mod report;
 
@@ -19,11 +20,19 @@ Examples:
   dfs-cli sync src prod:src --exclude target/ --exclude '*.o' --bwlimit 10M
   dfs-cli sync prod:photos spare:photos
 
-TARGET gets what is in SOURCE, with or without a slash at the end of either. Files with the same size and modification time count as equal. Modification times, permissions, symbolic links, hard links and empty directories are kept. To resume, run the same command again.
+TARGET gets what is in SOURCE, with or without a slash at the end of either. Files with the same \
+                        size and modification time count as equal. Modification times, \
+                        permissions, symbolic links, hard links and empty directories are kept. \
+                        To resume, run the same command again.
 
---delete removes no excluded file, stops after the first error, and refuses a SOURCE without files. A directory replaces a file of its name; a file replaces a directory that has entries only with --delete. What is deleted or replaced in a cluster can be restored for a day; local files cannot.
+--delete removes no excluded file, stops after the first error, and refuses a SOURCE without \
+                        files. A directory replaces a file of its name; a file replaces a \
+                        directory that has entries only with --delete. What is deleted or \
+                        replaced in a cluster can be restored for a day; local files cannot.
 
-A pattern matches names at any depth, or from SOURCE on if it begins with /. It matches only directories if it ends with /. * and ? match within a name, and ** matches any number of directories.";
+A pattern matches names at any depth, or from SOURCE on if it begins with /. It matches only \
+                        directories if it ends with /. * and ? match within a name, and ** \
+                        matches any number of directories.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -88,8 +97,9 @@ impl SyncArgs {
         let source = Location::parse(&self.source)?;
         let target = Location::parse(&self.target)?;
         if source.is_local() && target.is_local() {
-            return Err(Failure::new(FailureKind::Usage, "both directories are local")
-                .hint("write the one in the cluster as dfs:PATH, such as: dfs-cli sync photos dfs:photos"));
+            return Err(Failure::new(FailureKind::Usage, "both directories are local").hint(
+                "write the one in the cluster as dfs:PATH, such as: dfs-cli sync photos dfs:photos",
+            ));
         }
 
         let kept = Kept::default();
@@ -117,17 +127,26 @@ pub async fn synchronise(
 ) -> Result<(), Failure> {
     let open = |location: &Location| match location {
         Location::Local(root) => Ok::<_, Failure>(Side::local(root)),
-        Location::Cluster(root) => {
-            Ok(Side::cluster(world, cluster.of([root])?.client(world)?, root.name.clone(), location.to_string()))
-        }
+        Location::Cluster(root) => Ok(Side::cluster(
+            world,
+            cluster.of([root])?.client(world)?,
+            root.name.clone(),
+            location.to_string(),
+        )),
     };
     let view_title = target.to_string();
     let source = open(source)?;
     let target = open(target)?;
 
     let view = SyncView::new(options, view_title);
-    let transfer =
-        Transfer { world, source: &source, target: &target, options: &options.into(), observer: &view, kept };
+    let transfer = Transfer {
+        world,
+        source: &source,
+        target: &target,
+        options: &options.into(),
+        observer: &view,
+        kept,
+    };
     let outcome = transfer.run().await;
 
     tokio::join!(source.close(), target.close());
@@ -143,7 +162,11 @@ impl From<&SyncOptions> for Options {
             compares_contents: flags.checksum,
             is_dry_run: flags.dry_run,
         };
-        let saving = SaveOptions { all_links: flags.all_links, privileged: flags.privileged, ..SaveOptions::default() };
+        let saving = SaveOptions {
+            all_links: flags.all_links,
+            privileged: flags.privileged,
+            ..SaveOptions::default()
+        };
 
         Options { exclude: flags.exclude.clone(), saving, ..Options::new(Goal::Mirror(comparison)) }
     }

@@ -36,12 +36,19 @@ pub struct UmountArgs {
 impl UmountArgs {
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.directory.display();
-        let not_mounted = || Failure::new(FailureKind::NotFound, format_args!("no cluster is mounted on {directory}"));
+        let not_mounted = || {
+            Failure::new(
+                FailureKind::NotFound,
+                format_args!("no cluster is mounted on {directory}"),
+            )
+        };
         let mount = MountPoint::find(&self.directory).ok_or_else(not_mounted)?;
         let unmount_failure = |cause: std::io::Error| match cause.kind() {
             ErrorKind::ResourceBusy => {
                 Failure::new(FailureKind::Refused, format_args!("programs still use {directory}"))
-                    .hint(format_args!("end them, or leave the directory; `fuser -vm {directory}` lists them"))
+                    .hint(format_args!(
+                        "end them, or leave the directory; `fuser -vm {directory}` lists them"
+                    ))
             }
             _ => Failure::local_file("unmount", &self.directory, &cause),
         };
@@ -55,9 +62,12 @@ impl UmountArgs {
                         Some(message) => message,
                         None => break Process::with_pid(status.process),
                     },
-                    // The process was already dead at the first request, so only remove the mount point.
+                    // The process was already dead at the first request, so only remove the mount
+                    // point.
                     Ok(None) if last_message.is_empty() => {
-                        note("the mount's process had died; changes that it had not stored are lost");
+                        note(
+                            "the mount's process had died; changes that it had not stored are lost",
+                        );
                         return mount.unmount(true).map_err(unmount_failure);
                     }
                     Ok(None) => {
@@ -71,7 +81,8 @@ impl UmountArgs {
                     Err(error) if MountPoint::is_failing(&error) => {
                         "the mount failed; waiting until it exits".to_owned()
                     }
-                    // Root cannot read the status of another user's mount, but can still unmount it.
+                    // Root cannot read the status of another user's mount, but can still unmount
+                    // it.
                     Err(_) => break None,
                 };
 

@@ -30,13 +30,20 @@ Examples:
   dfs-cli undelete -r photos/2026 --since 2h      undo all removals of the last two hours
   dfs-cli undelete -r photos/2026 --as-of 2h      also bring back what was overwritten since
 
-Deleted and replaced files can be restored for a day (`dfs-cli settings show` shows delete_grace_ms). They keep their inode numbers.
+Deleted and replaced files can be restored for a day (`dfs-cli settings show` shows \
+                        delete_grace_ms). They keep their inode numbers.
 
-With -r, the last operation that has removed something there is undone: one command, or what one process has removed in a mount. Directories come back with their permissions. Names that are in use stay as they are. Earlier operations are listed, and --since undoes them too. Running the command again undoes the next earlier one.
+With -r, the last operation that has removed something there is undone: one command, or what one \
+                        process has removed in a mount. Directories come back with their \
+                        permissions. Names that are in use stay as they are. Earlier operations \
+                        are listed, and --since undoes them too. Running the command again undoes \
+                        the next earlier one.
 
---as-of replaces files, and they go to the trash. Files that were created since stay. Writes in place cannot be undone.
+--as-of replaces files, and they go to the trash. Files that were created since stay. Writes in \
+                        place cannot be undone.
 
-In a bucket with versioning, the delete marker is removed, or the older version becomes the current one.";
+In a bucket with versioning, the delete marker is removed, or the older version becomes the \
+                        current one.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -52,10 +59,12 @@ pub struct UndeleteArgs {
     /// Replace an existing file
     #[arg(long, conflicts_with = "many")]
     overwrite: bool,
-    /// With -r or --prefix: restore everything that was deleted within this time, such as 10min or 2h
+    /// With -r or --prefix: restore everything that was deleted within this time, such as 10min or
+    /// 2h
     #[arg(long, value_name = "TIME", value_parser = parse_span, conflicts_with_all = ["name", "id"], requires = "many")]
     since: Option<Duration>,
-    /// With -r or --prefix: also undo overwrites, back to a time in UTC such as "2026-11-22 08:30", or an age such as 2h
+    /// With -r or --prefix: also undo overwrites, back to a time in UTC such as "2026-11-22 08:30",
+    /// or an age such as 2h
     #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with_all = ["name", "id", "since"], requires = "many")]
     as_of: Option<Moment>,
     /// Print errors only
@@ -84,7 +93,8 @@ struct Target {
 
 /// Parses an inode number such as `17`, or a revision such as `17@230`.
 fn parse_id(text: &str) -> Result<FileTarget, &'static str> {
-    let id = text.parse().map(FileTarget::Inode).or_else(|_| text.parse().map(FileTarget::Revision));
+    let id =
+        text.parse().map(FileTarget::Inode).or_else(|_| text.parse().map(FileTarget::Revision));
     id.map_err(|_| "write an inode number such as 17, or a revision such as 17@230")
 }
 
@@ -92,41 +102,55 @@ impl UndeleteArgs {
     pub fn run(self) -> Result<(), Failure> {
         let paths = RemotePath::all(&self.target.paths, self.target.name.as_ref());
         if self.to.is_some() && paths.len() > 1 {
-            return Err(Failure::new(FailureKind::Usage, "--to takes one file").hint("restore them one by one"));
+            return Err(Failure::new(FailureKind::Usage, "--to takes one file")
+                .hint("restore them one by one"));
         }
 
         run_with_client(
             |world| self.cluster.of(&paths)?.client(world),
             async |world, client| {
                 let scope = match (self.as_of, self.since) {
-                    (Some(moment), _) => RestoreScope::AsOf(moment.age(world.wall_clock.now(), "--as-of")?),
+                    (Some(moment), _) => {
+                        RestoreScope::AsOf(moment.age(world.wall_clock.now(), "--as-of")?)
+                    }
                     (None, since) => since.map_or(RestoreScope::LastOperation, RestoreScope::Since),
                 };
 
                 match &self.target {
-                    Target { prefix: Some(prefix), .. } => self.restore_all(client, prefix, scope).await,
+                    Target { prefix: Some(prefix), .. } => {
+                        self.restore_all(client, prefix, scope).await
+                    }
                     Target { id: Some(id), .. } => self.restore_id(client, id.clone()).await,
-                    _ => for_each(&paths, async |path| self.restore_path(client, path, scope).await).await,
+                    _ => {
+                        for_each(&paths, async |path| self.restore_path(client, path, scope).await)
+                            .await
+                    }
                 }
             },
         )
     }
 
     /// Restores one operand, which names a file or, with `-r`, a directory.
-    async fn restore_path(&self, client: &Client, path: &RemotePath, scope: RestoreScope) -> Result<(), Failure> {
+    async fn restore_path(
+        &self,
+        client: &Client,
+        path: &RemotePath,
+        scope: RestoreScope,
+    ) -> Result<(), Failure> {
         if let Some(name) = path.file() {
-            // With `-r`, the name may have belonged to a file or to a directory. Restore whichever was deleted last.
+            // With `-r`, the name may have belonged to a file or to a directory. Restore whichever
+            // was deleted last.
             let is_file = !self.recursive
-                || (self.as_of.is_none() && client.tree().was_file_deleted_last(name, self.since).await?);
+                || (self.as_of.is_none()
+                    && client.tree().was_file_deleted_last(name, self.since).await?);
             if is_file {
                 return self.restore_name(client, name).await;
             }
         }
 
         if !self.recursive {
-            return Err(
-                Failure::new(FailureKind::Usage, format_args!("{path} is a directory")).hint("restore it with -r")
-            );
+            return Err(Failure::new(FailureKind::Usage, format_args!("{path} is a directory"))
+                .hint("restore it with -r"));
         }
         self.restore_all(client, &path.prefix(), scope).await
     }
@@ -154,11 +178,18 @@ impl UndeleteArgs {
     }
 
     /// Restores the names that begin with `prefix`, and lists the earlier removals.
-    async fn restore_all(&self, client: &Client, prefix: &NameBytes, scope: RestoreScope) -> Result<(), Failure> {
+    async fn restore_all(
+        &self,
+        client: &Client,
+        prefix: &NameBytes,
+        scope: RestoreScope,
+    ) -> Result<(), Failure> {
         let mut note_failure = failure_notes("not restored");
         let restoration = client
             .tree()
-            .restore_all(prefix, scope, |entry, error| note_failure(&entry.text().to_string(), error))
+            .restore_all(prefix, scope, |entry, error| {
+                note_failure(&entry.text().to_string(), error)
+            })
             .await;
 
         let earlier_operations = restoration.earlier_operations();
@@ -185,8 +216,11 @@ impl UndeleteArgs {
 /// Fails for an inode that still has a name.
 fn last_name(id: &FileTarget, file: FileInfo) -> Result<FileName, Failure> {
     if matches!(id, FileTarget::Inode(_)) && file.links > 0 {
-        return Err(Failure::new(FailureKind::AlreadyExists, format_args!("{id} already exists as {}", file.name))
-            .hint("restore one of its removed names, or give it another name with --to"));
+        return Err(Failure::new(
+            FailureKind::AlreadyExists,
+            format_args!("{id} already exists as {}", file.name),
+        )
+        .hint("restore one of its removed names, or give it another name with --to"));
     }
     Ok(file.name)
 }
@@ -206,7 +240,8 @@ fn explain(error: ClientError) -> Failure {
     let hint = match failure.kind {
         _ if is_conflict => "restore it under another name with --to",
         FailureKind::NotFound => {
-            "see `dfs-cli list --deleted` for the files that can be restored; use -r for a directory"
+            "see `dfs-cli list --deleted` for the files that can be restored; use -r for a \
+             directory"
         }
         FailureKind::AlreadyExists => {
             "restore it under another name with --to, or replace the existing file with --overwrite"
@@ -234,7 +269,8 @@ mod tests {
 
     #[test]
     fn an_inode_that_has_a_name_is_not_restored_but_its_old_revision_is() {
-        let name = |id, links| last_name(&parse_id(id).unwrap(), FileInfo { links, ..file_info("a", 1) });
+        let name =
+            |id, links| last_name(&parse_id(id).unwrap(), FileInfo { links, ..file_info("a", 1) });
         assert_eq!(name("7", 0).unwrap().to_string().as_str(), "a");
         assert_eq!(name("7", 1).unwrap_err().message, "inode 7 already exists as a");
         assert_eq!(name("7@230", 1).unwrap().to_string().as_str(), "a");

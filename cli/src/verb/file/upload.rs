@@ -11,14 +11,19 @@ use crate::view::transfer::{FileResult, TransferTotals, TreeView};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind, of_upload, plain};
 use dfs_client::local_file::{Links, to_read};
-use dfs_client::{Client, ClientError, FileSource, PARALLEL_MAX, PipeSource, Replace, Resume, Source, UploadRequest};
+use dfs_client::{
+    Client, ClientError, FileSource, PARALLEL_MAX, PipeSource, Replace, Resume, Source,
+    UploadRequest,
+};
 use dfs_core::limit::REPLICATION_MAX;
 use dfs_core::name::FileName;
 use dfs_core::unit::{ByteCount, ChunkSize};
 use dfs_core::wire::metadata::FileInfo;
 pub use dfs_transfer::operand::upload::base_name;
 use dfs_transfer::operand::upload::{Operands, PlannedUpload, is_piped};
-use dfs_transfer::{Goal, Kept, LocalFile, Options, Outcome, Side, Transfer, Transferred, UploadOptions};
+use dfs_transfer::{
+    Goal, Kept, LocalFile, Options, Outcome, Side, Transfer, Transferred, UploadOptions,
+};
 use dfs_transport::world::World;
 use std::path::{Path, PathBuf};
 
@@ -31,16 +36,24 @@ Examples:
   dfs-cli put -r photos backup/2026         creates backup/2026
   tar c /etc | dfs-cli put - backups/etc.tar
 
-The file appears once it is durable, and not before. To resume an interrupted upload, run the same command again. With -r, files that are already stored are skipped; if some files fail, the others are still uploaded. Hard links within the directory, named pipes, sockets and device nodes are kept. Sparse files keep their holes.
+The file appears once it is durable, and not before. To resume an interrupted upload, run the same \
+                        command again. With -r, files that are already stored are skipped; if \
+                        some files fail, the others are still uploaded. Hard links within the \
+                        directory, named pipes, sockets and device nodes are kept. Sparse files \
+                        keep their holes.
 
---overwrite gives the name to a new file, so other hard links keep the old bytes. With -r, it also replaces a file with a directory, and a directory with a file. Standard input gets the owner and the permissions of the file that it replaces.
+--overwrite gives the name to a new file, so other hard links keep the old bytes. With -r, it also \
+                        replaces a file with a directory, and a directory with a file. Standard \
+                        input gets the owner and the permissions of the file that it replaces.
 
-A pipe does not report whether the program that writes to it failed. Its partial output is then stored as a complete file, unless you give --size.";
+A pipe does not report whether the program that writes to it failed. Its partial output is then \
+                        stored as a complete file, unless you give --size.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct UploadArgs {
-    /// Local files; - reads standard input. Of several, the last is the name in the cluster, or a directory if it ends with /
+    /// Local files; - reads standard input. Of several, the last is the name in the cluster, or a
+    /// directory if it ends with /
     #[arg(value_name = "PATH", required_unless_present = "file")]
     paths: Vec<PathBuf>,
     /// Upload directories with everything below them, except unfinished downloads
@@ -58,13 +71,15 @@ pub struct UploadArgs {
     /// Number of copies of each chunk, 1 to 8 [default: that of the directory, or of the cluster]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(REPLICATION_MAX)))]
     replication: Option<u8>,
-    /// Size of a chunk: a multiple of 64KiB, at most 64MiB [default: 4MiB, or less with erasure coding]
+    /// Size of a chunk: a multiple of 64KiB, at most 64MiB [default: 4MiB, or less with erasure
+    /// coding]
     #[arg(long, value_name = "SIZE", value_parser = chunk_size)]
     chunk_size: Option<ChunkSize>,
     /// Number of chunks to upload in parallel [default: 6, and more over a long round trip]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=PARALLEL_MAX as i64))]
     parallel: Option<u16>,
-    /// Resume or skip files even if their modification time has changed, by comparing their contents
+    /// Resume or skip files even if their modification time has changed, by comparing their
+    /// contents
     #[arg(long)]
     checksum: bool,
     /// Start over and ignore any partial upload
@@ -90,13 +105,20 @@ pub struct UploadArgs {
 }
 
 fn chunk_size(text: &str) -> Result<ChunkSize, String> {
-    let bytes: ByteCount = text.parse().map_err(|error: dfs_core::unit::InvalidByteCount| error.to_string())?;
+    let bytes: ByteCount =
+        text.parse().map_err(|error: dfs_core::unit::InvalidByteCount| error.to_string())?;
     ChunkSize::try_from(bytes.0).map_err(|error| error.to_string())
 }
 
 impl UploadArgs {
     /// Returns the arguments with which `copy` uploads. `paths` are its positional arguments.
-    pub fn of_copy(paths: Vec<PathBuf>, recursive: bool, overwrite: bool, quiet: bool, cluster: TransferArgs) -> Self {
+    pub fn of_copy(
+        paths: Vec<PathBuf>,
+        recursive: bool,
+        overwrite: bool,
+        quiet: bool,
+        cluster: TransferArgs,
+    ) -> Self {
         UploadArgs {
             paths,
             recursive,
@@ -121,17 +143,23 @@ impl UploadArgs {
         let paths = if self.file.is_some() { self.file.as_slice() } else { &self.paths[..] };
         let operands = Operands::of(paths, self.name.as_ref(), self.recursive)?;
         if self.size.is_some() && !operands.reads_input() {
-            return Err(
-                Failure::new(FailureKind::Usage, "--size is for standard input").hint("a file tells its size itself")
-            );
+            return Err(Failure::new(FailureKind::Usage, "--size is for standard input")
+                .hint("a file tells its size itself"));
         }
 
         let cluster = self.cluster.of([&operands.target])?;
         let outcome = runtime::run_with_client(
             // If the cluster cannot be used and a source is missing too, report the missing source.
-            |world| cluster.client(world).map_err(|failure| operands.missing_source().unwrap_or(failure)),
+            |world| {
+                cluster
+                    .client(world)
+                    .map_err(|failure| operands.missing_source().unwrap_or(failure))
+            },
             async |world, client| {
-                for_each(&operands.plan(client).await?, async |upload| self.upload(world, client, upload).await).await
+                for_each(&operands.plan(client).await?, async |upload| {
+                    self.upload(world, client, upload).await
+                })
+                .await
             },
         );
 
@@ -159,7 +187,12 @@ impl UploadArgs {
     }
 
     /// Uploads one operand, and prints its progress and result.
-    async fn upload(&self, world: &World, client: &Client, upload: &PlannedUpload<'_>) -> Result<(), Failure> {
+    async fn upload(
+        &self,
+        world: &World,
+        client: &Client,
+        upload: &PlannedUpload<'_>,
+    ) -> Result<(), Failure> {
         let path = upload.source;
         let name = &upload.name;
         let request = UploadRequest {
@@ -174,7 +207,8 @@ impl UploadArgs {
             return self.upload_tree(world, client, upload, &request).await;
         }
 
-        let progress = ProgressDisplay::new("uploading", upload.shown.as_str(), self.quiet || self.json);
+        let progress =
+            ProgressDisplay::new("uploading", upload.shown.as_str(), self.quiet || self.json);
         let outcome = if is_piped(path) {
             self.upload_input(world, client, request, &progress).await
         } else {
@@ -192,7 +226,10 @@ impl UploadArgs {
         let mut lines = JsonLines::default();
         if self.json {
             let path = if is_piped(path) { None } else { Some(path) };
-            lines.print(&FileResult { name: Some(name), path, id, bytes, result: &result }.report("uploaded"));
+            lines.print(
+                &FileResult { name: Some(name), path, id, bytes, result: &result }
+                    .report("uploaded"),
+            );
         }
         lines.conclude(result.map(drop))
     }
@@ -212,21 +249,38 @@ impl UploadArgs {
         }
         root.read_dir().map_err(|cause| Failure::local_file("read", root, &cause))?;
 
-        let UploadRequest { chunk_size, replication, replace, resume, parallel, .. } = request.clone();
+        let UploadRequest { chunk_size, replication, replace, resume, parallel, .. } =
+            request.clone();
         let links = if self.follow { Links::Followed } else { Links::Refused };
         let uploading = UploadOptions { chunk_size, replication, replace, resume };
-        let options = &Options { links, parallel, uploading, ..Options::new(Goal::Add { sets_root: true }) };
+        let options =
+            &Options { links, parallel, uploading, ..Options::new(Goal::Add { sets_root: true }) };
 
         let progress = SharedProgress::new("uploading", &upload.shown, self.quiet || self.json);
         let totals = TransferTotals::new("uploaded", self.json).into();
-        let view = TreeView { progress, totals, root: Some(root), prefix: upload.name.prefix(), is_upload: true };
+        let view = TreeView {
+            progress,
+            totals,
+            root: Some(root),
+            prefix: upload.name.prefix(),
+            is_upload: true,
+        };
 
-        let target = &Side::cluster(world, client.clone(), Some(upload.name.clone()), upload.shown.clone());
-        let transfer =
-            Transfer { world, source: &Side::local(root), target, options, observer: &view, kept: &Kept::default() };
+        let target =
+            &Side::cluster(world, client.clone(), Some(upload.name.clone()), upload.shown.clone());
+        let transfer = Transfer {
+            world,
+            source: &Side::local(root),
+            target,
+            options,
+            observer: &view,
+            kept: &Kept::default(),
+        };
 
         let fatal_error = view.progress.counting(transfer.measure(), transfer.run()).await.err();
-        view.totals.into_inner().conclude(&view.progress, fatal_error.map(|failure| failure.hint(self.retry_hint())))
+        view.totals
+            .into_inner()
+            .conclude(&view.progress, fatal_error.map(|failure| failure.hint(self.retry_hint())))
     }
 
     /// Uploads standard input.
@@ -240,22 +294,23 @@ impl UploadArgs {
         let name = request.name.clone();
         let mut source = open_input(world)?.with_size(self.size.map(|size| size.0));
 
-        // Refuse to replace a file with empty input, which often means that the writing command failed.
+        // Refuse to replace a file with empty input, which often means that the writing command
+        // failed.
         let refuses_empty_input = self.overwrite && !self.allow_empty && self.size.is_none();
         if refuses_empty_input && source.is_empty().await.map_err(|cause| input_failure(&cause))? {
             let message = format!("standard input is empty; {name} is not replaced");
             return Err(Failure::new(FailureKind::LocalFile, message).hint(
-                "check the command before the pipe (`set -o pipefail` makes scripts stop when it fails), or add \
-                 --allow-empty",
+                "check the command before the pipe (`set -o pipefail` makes scripts stop when it \
+                 fails), or add --allow-empty",
             ));
         }
 
-        // The request sets no mode or owner, so the new file inherits them from the file that it replaces.
+        // The request sets no mode or owner, so the new file inherits them from the file that it
+        // replaces.
         let outcome = client.upload(source, UploadRequest { progress, ..request }).await;
         outcome.map_err(|error| match error {
-            ClientError::SourceSize { .. } => {
-                of_upload(error, &name).hint("nothing was stored; check the command before the pipe")
-            }
+            ClientError::SourceSize { .. } => of_upload(error, &name)
+                .hint("nothing was stored; check the command before the pipe"),
             error => of_upload(error, &name),
         })
     }
@@ -281,14 +336,19 @@ impl UploadArgs {
                 Ok(file)
             }
             Err(error @ ClientError::NameExists { .. }) => {
-                // Check whether the existing file is this one: an earlier run may have succeeded but lost its last response.
-                let local_file = LocalFile { request: &request, size, path, links: Links::Followed };
+                // Check whether the existing file is this one: an earlier run may have succeeded
+                // but lost its last response.
+                let local_file =
+                    LocalFile { request: &request, size, path, links: Links::Followed };
                 let same_file = local_file.find_same(world, client).await;
                 let failure = of_upload(error, &name);
                 let Ok(Some(file)) = same_file else { return Err(failure) };
 
                 let criterion = if self.checksum { "bytes" } else { "size and modification time" };
-                Err(failure.hint(format_args!("it is already uploaded: inode {} has the same {criterion}", file.inode)))
+                Err(failure.hint(format_args!(
+                    "it is already uploaded: inode {} has the same {criterion}",
+                    file.inode
+                )))
             }
             Err(error) => Err(of_upload(error, &name)),
         }
@@ -296,7 +356,9 @@ impl UploadArgs {
 
     /// Tells the user if the local file grew during the upload.
     fn note_growth(&self, path: &Path, file: &FileInfo) {
-        let has_grown = || path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > file.size);
+        let has_grown = || {
+            path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > file.size)
+        };
         if !self.quiet && !self.json && has_grown() {
             let path = path.display();
             let size = ByteCount(file.size);
@@ -311,7 +373,10 @@ pub fn open_input(world: &World) -> Result<PipeSource<std::io::Stdin>, Failure> 
 }
 
 fn input_failure(cause: &std::io::Error) -> Failure {
-    Failure::new(FailureKind::LocalFile, format_args!("cannot read standard input: {}", plain(cause)))
+    Failure::new(
+        FailureKind::LocalFile,
+        format_args!("cannot read standard input: {}", plain(cause)),
+    )
 }
 
 /// Copies the local file's attributes into the request, if the source has any.
@@ -323,12 +388,18 @@ fn with_attributes<'a>(source: &FileSource, request: UploadRequest<'a>) -> Uploa
 pub async fn open(world: &World, path: &Path) -> Result<FileSource, Failure> {
     let metadata = path.metadata().map_err(|cause| Failure::local_file("read", path, &cause))?;
     if metadata.is_dir() {
-        return Err(Failure::new(FailureKind::LocalFile, format_args!("{} is a directory", path.display()))
-            .hint("upload it with -r, or as an archive: tar c DIR | dfs-cli put - NAME"));
+        return Err(Failure::new(
+            FailureKind::LocalFile,
+            format_args!("{} is a directory", path.display()),
+        )
+        .hint("upload it with -r, or as an archive: tar c DIR | dfs-cli put - NAME"));
     }
     if !metadata.is_file() {
-        return Err(Failure::new(FailureKind::LocalFile, format_args!("{} is not a regular file", path.display()))
-            .hint("pipe its contents into dfs-cli put - NAME"));
+        return Err(Failure::new(
+            FailureKind::LocalFile,
+            format_args!("{} is not a regular file", path.display()),
+        )
+        .hint("pipe its contents into dfs-cli put - NAME"));
     }
 
     let source = FileSource::open_with(&world.scope, path, to_read(Links::Followed)).await;
@@ -344,7 +415,10 @@ mod tests {
     #[test]
     fn a_file_is_stored_under_its_base_name() {
         assert_eq!(base_name(Path::new("/a/b c.txt")).unwrap().to_string().as_str(), "b c.txt");
-        assert_eq!(base_name(Path::new(OsStr::from_bytes(b"a/\xff\n"))).unwrap().as_bytes(), b"\xff\n");
+        assert_eq!(
+            base_name(Path::new(OsStr::from_bytes(b"a/\xff\n"))).unwrap().as_bytes(),
+            b"\xff\n"
+        );
 
         for path in [OsStr::new("/"), OsStr::new("..")] {
             let failure = base_name(Path::new(path)).unwrap_err();
@@ -363,11 +437,17 @@ mod tests {
     #[test]
     fn the_advice_after_an_interruption_is_true_with_every_flag() {
         let advice = |flags: &[&str]| {
-            let line = <Line as clap::Parser>::try_parse_from([&["upload"], flags].concat()).unwrap();
+            let line =
+                <Line as clap::Parser>::try_parse_from([&["upload"], flags].concat()).unwrap();
             line.arguments.retry_hint()
         };
 
-        for flags in [&["-f", "a"][..], &["-f", "a", "--checksum"], &["-r", "a"], &["-r", "a", "--overwrite"]] {
+        for flags in [
+            &["-f", "a"][..],
+            &["-f", "a", "--checksum"],
+            &["-r", "a"],
+            &["-r", "a", "--overwrite"],
+        ] {
             assert!(advice(flags).ends_with("to resume"), "{flags:?}");
         }
         assert!(advice(&["-f", "a", "--no-resume"]).ends_with("to start over"));

@@ -1,4 +1,5 @@
-//! `verify`: asks storage nodes to check every replica of the selected files, and prints the results.
+//! `verify`: asks storage nodes to check every replica of the selected files, and prints the
+//! results.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::name_argument::{file_name, name_prefix};
@@ -11,7 +12,10 @@ use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::naming::remote_path::RemotePath;
 use dfs_client::report::VerifyReport;
-use dfs_client::{AffectedFile, Client, CopyCounts, NameBytes, Progress, Selection, Verification, VerificationReport};
+use dfs_client::{
+    AffectedFile, Client, CopyCounts, NameBytes, Progress, Selection, Verification,
+    VerificationReport,
+};
 use dfs_core::id::NodeName;
 use dfs_core::name::FileName;
 use dfs_core::unit::ByteCount;
@@ -26,7 +30,13 @@ Examples:
   dfs-cli verify photos
   dfs-cli verify --all --json | jq '.affected_files[].name'
 
-A directory is checked with its older versions, parts, trash, held files and open uploads; a file with its older versions. Each storage node reads its copies from its disk; no file data is transferred. Damaged and missing copies are replaced from intact ones within minutes. Exit code 7 means that some copies were damaged or missing, and 5 that some could not be checked. On Ctrl-C, the command prints the results so far and exits. To check only whether a file can be read, `dfs-cli download --verify-only` is enough.";
+A directory is checked with its older versions, parts, trash, held files and open uploads; a file \
+                        with its older versions. Each storage node reads its copies from its \
+                        disk; no file data is transferred. Damaged and missing copies are \
+                        replaced from intact ones within minutes. Exit code 7 means that some \
+                        copies were damaged or missing, and 5 that some could not be checked. On \
+                        Ctrl-C, the command prints the results so far and exits. To check only \
+                        whether a file can be read, `dfs-cli download --verify-only` is enough.";
 
 /// Maximum number of files in the printed table. The JSON output lists more.
 const FILES_SHOWN_MAX: usize = 20;
@@ -75,12 +85,16 @@ impl VerifyArgs {
         );
 
         let report = results.report();
-        let has_results = report != VerificationReport { is_partial: report.is_partial, ..Default::default() };
+        let has_results =
+            report != VerificationReport { is_partial: report.is_partial, ..Default::default() };
         if outcome.is_ok()
             && !has_results
             && let Some(prefix) = self.target.prefix
         {
-            return Err(Failure::new(FailureKind::NotFound, format_args!("no file name begins with {prefix:?}")));
+            return Err(Failure::new(
+                FailureKind::NotFound,
+                format_args!("no file name begins with {prefix:?}"),
+            ));
         }
 
         // Print partial results too, also after an interruption.
@@ -102,7 +116,9 @@ impl VerifyArgs {
         let selection = match &self.target {
             Target { path: Some(path), .. } => match path.select(client).await {
                 // A deleted S3 key can still have older versions. Verify them if it does.
-                Err(failure) if failure.kind == FailureKind::NotFound => path.kept(client).await?.ok_or(failure)?,
+                Err(failure) if failure.kind == FailureKind::NotFound => {
+                    path.kept(client).await?.ok_or(failure)?
+                }
                 selection => selection?,
             },
             Target { name: Some(name), .. } => Selection::File(name.clone()),
@@ -115,15 +131,19 @@ impl VerifyArgs {
         let progress = ProgressDisplay::new("verifying", title, self.quiet || self.json);
 
         let mut work = pin!(async {
-            let Selection::File(name) = &selection else { return client.verify_all(prefix, results).await };
+            let Selection::File(name) = &selection else {
+                return client.verify_all(prefix, results).await;
+            };
             if let Some(ListEntry::File(file)) = client.tree().find(name.clone()).await? {
                 progress.started(Some(file.size));
             }
             client.verify_name(name, results).await
         });
 
-        // The progress display needs a directory's total size. Count it while the verification runs.
-        let mut total = pin!(async { client.tree().count_all(std::slice::from_ref(prefix)).await.ok() });
+        // The progress display needs a directory's total size. Count it while the verification
+        // runs.
+        let mut total =
+            pin!(async { client.tree().count_all(std::slice::from_ref(prefix)).await.ok() });
         let mut is_counting = !selection.is_file();
         let mut reported_bytes = 0;
         if is_counting {
@@ -154,17 +174,26 @@ fn report_text(report: &VerificationReport, elapsed: Duration) -> String {
     let mut text = String::new();
 
     if !nodes.is_empty() {
-        let mut table = Table::new(["NODE", ">COPIES", ">SIZE", ">DAMAGED", ">MISSING", ">NOT CHECKED"]);
+        let mut table =
+            Table::new(["NODE", ">COPIES", ">SIZE", ">DAMAGED", ">MISSING", ">NOT CHECKED"]);
         for (node, replicas) in nodes {
             let CopyCounts { intact_bytes, damaged, missing, unchecked, .. } = replicas;
             let name = NodeName::storage(*node);
-            table.row([&name, &replicas.checked(), &ByteCount(*intact_bytes), damaged, missing, unchecked]);
+            table.row([
+                &name,
+                &replicas.checked(),
+                &ByteCount(*intact_bytes),
+                damaged,
+                missing,
+                unchecked,
+            ]);
         }
         text += &format!("{table}\n");
     }
 
     if !affected.is_empty() {
-        let mut table = Table::new(["FILE", ">DAMAGED", ">MISSING", ">NOT CHECKED", ">LOST CHUNKS"]);
+        let mut table =
+            Table::new(["FILE", ">DAMAGED", ">MISSING", ">NOT CHECKED", ">LOST CHUNKS"]);
         for file @ AffectedFile { problems, .. } in affected.iter().take(FILES_SHOWN_MAX) {
             table.row([
                 &file.label(),
@@ -195,28 +224,48 @@ mod tests {
     use dfs_core::wire::metadata::ReferenceRole;
 
     fn report(copies: CopyCounts, lost_chunks: u64) -> VerificationReport {
-        VerificationReport { nodes: [(NodeId(1), copies)].into(), lost_chunks, ..VerificationReport::default() }
+        VerificationReport {
+            nodes: [(NodeId(1), copies)].into(),
+            lost_chunks,
+            ..VerificationReport::default()
+        }
     }
 
     #[test]
     fn the_exit_code_says_whether_all_copies_are_intact() {
         let intact = CopyCounts { intact: 3, ..CopyCounts::default() };
-        let outcome = |copies, lost| report(copies, lost).verdict().map_err(|failure| (failure.kind, failure.message));
+        let outcome = |copies, lost| {
+            report(copies, lost).verdict().map_err(|failure| (failure.kind, failure.message))
+        };
         assert_eq!(outcome(intact, 0), Ok(()));
 
         let unchecked = CopyCounts { unchecked: 1, ..intact };
-        assert_eq!(outcome(unchecked, 0), Err((FailureKind::Unavailable, "1 copy was not checked".to_owned())));
+        assert_eq!(
+            outcome(unchecked, 0),
+            Err((FailureKind::Unavailable, "1 copy was not checked".to_owned()))
+        );
         let damaged = CopyCounts { damaged: 1, missing: 1, ..unchecked };
-        assert_eq!(outcome(damaged, 0), Err((FailureKind::Integrity, "2 copies are damaged or missing".to_owned())));
-        assert_eq!(outcome(intact, 1), Err((FailureKind::Integrity, "1 chunk has no intact copy".to_owned())));
+        assert_eq!(
+            outcome(damaged, 0),
+            Err((FailureKind::Integrity, "2 copies are damaged or missing".to_owned()))
+        );
+        assert_eq!(
+            outcome(intact, 1),
+            Err((FailureKind::Integrity, "1 chunk has no intact copy".to_owned()))
+        );
     }
 
     #[test]
     fn a_report_names_nodes_and_files() {
-        let copies = CopyCounts { intact: 2, intact_bytes: 2048, damaged: 1, ..CopyCounts::default() };
+        let copies =
+            CopyCounts { intact: 2, intact_bytes: 2048, damaged: 1, ..CopyCounts::default() };
         let problems = CopyProblems { damaged: 1, ..CopyProblems::default() };
-        let file =
-            AffectedFile { name: FileName::new("a/b").unwrap(), role: ReferenceRole::File, inode: None, problems };
+        let file = AffectedFile {
+            name: FileName::new("a/b").unwrap(),
+            role: ReferenceRole::File,
+            inode: None,
+            problems,
+        };
         let affected = vec![file; FILES_SHOWN_MAX + 1];
         let report = VerificationReport {
             files: 30,

@@ -28,14 +28,16 @@ Examples:
   dfs-cli bench --json > before.json
   dfs-cli bench --compare before.json after.json
 
-The space of deleted files is freed only after delete_grace_ms. On small disks, use lower values for --total and --duration.";
+The space of deleted files is freed only after delete_grace_ms. On small disks, use lower values \
+                        for --total and --duration.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
 pub struct BenchArgs {
     #[command(subcommand)]
     verb: Option<BenchVerb>,
-    /// What to measure: large uploads or downloads, small files (4 KiB), metadata operations, or snapshots [default: all but snapshots]
+    /// What to measure: large uploads or downloads, small files (4 KiB), metadata operations, or
+    /// snapshots [default: all but snapshots]
     #[arg(value_parser = kinds())]
     kinds: Vec<Kind>,
     /// Number of rounds, after one warm-up round
@@ -47,10 +49,12 @@ pub struct BenchArgs {
     /// Size of large files, at most 1GiB
     #[arg(long, value_name = "SIZE", default_value = "64MiB")]
     size: ByteCount,
-    /// Maximum total size of the large files to upload, not counting replicas. Each round uploads at least one
+    /// Maximum total size of the large files to upload, not counting replicas. Each round uploads
+    /// at least one
     #[arg(long, value_name = "SIZE", default_value = "2GiB")]
     total: ByteCount,
-    /// Create this many empty files first, to measure a cluster that stores many. Takes minutes per million
+    /// Create this many empty files first, to measure a cluster that stores many. Takes minutes per
+    /// million
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     files: u64,
     /// Number of operations in parallel [default: 2 for large files, 32 otherwise]
@@ -81,7 +85,11 @@ Examples:
   dfs-cli bench s3
   dfs-cli bench s3 --size 1GiB --keys 1000000
 
-It measures a PUT and GETs of a large object, PUTs and GETs of 4 KiB, listing a page of 1,000 keys, completing a multipart upload, and many transfers at once. The parts are copies, which take no space. The other objects need about 7 GiB with the defaults and three replicas. That space is freed after delete_grace_ms, or by `dfs-cli purge`.";
+It measures a PUT and GETs of a large object, PUTs and GETs of 4 KiB, listing a page of 1,000 \
+                           keys, completing a multipart upload, and many transfers at once. The \
+                           parts are copies, which take no space. The other objects need about 7 \
+                           GiB with the defaults and three replicas. That space is freed after \
+                           delete_grace_ms, or by `dfs-cli purge`.";
 
 #[derive(Args, Debug)]
 #[command(after_help = S3_EXAMPLES)]
@@ -123,8 +131,20 @@ fn kinds() -> impl TypedValueParser<Value = Kind> {
 
 impl BenchArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let BenchArgs { verb, kinds, rounds, duration, size, total, files, parallel, floor, compare, json, cluster } =
-            self;
+        let BenchArgs {
+            verb,
+            kinds,
+            rounds,
+            duration,
+            size,
+            total,
+            files,
+            parallel,
+            floor,
+            compare,
+            json,
+            cluster,
+        } = self;
 
         if let Some(BenchVerb::S3(arguments)) = verb {
             return arguments.run();
@@ -136,18 +156,22 @@ impl BenchArgs {
         }
 
         let benchmark = Benchmark { kinds, rounds, duration, size, total, files, parallel, floor };
-        let report = runtime::run(async |world| benchmark.run(&world, || cluster.client(&world), NOTES).await)?;
+        let report = runtime::run(async |world| {
+            benchmark.run(&world, || cluster.client(&world), NOTES).await
+        })?;
         show(json, || report.json(), || report.text(lay_out))
     }
 }
 
 impl S3BenchArgs {
     fn run(self) -> Result<(), Failure> {
-        let S3BenchArgs { size, duration, parallel, keys, parts, transfers, json, directory } = self;
+        let S3BenchArgs { size, duration, parallel, keys, parts, transfers, json, directory } =
+            self;
         let benchmark = S3Benchmark { size, duration, parallel, keys, parts, transfers };
         benchmark.check()?;
 
-        let report = runtime::run(async |world| benchmark.run(&world, &directory.launcher(&world)?).await)?;
+        let report =
+            runtime::run(async |world| benchmark.run(&world, &directory.launcher(&world)?).await)?;
         show(json, || &report, || report.text(lay_out))
     }
 }

@@ -19,7 +19,10 @@ Examples:
   dfs-cli chaos kill gateway-1
   dfs-cli chaos tour --for 10m --seed 7
 
-Each fault is undone, also after Ctrl-C. A fault is refused if a node is down, or if it would take the last copy of a chunk or a majority. Exits with code 7 if acknowledged data was lost. A gateway can be killed, paused and restarted; the workload does not use it, so run your S3 clients meanwhile.";
+Each fault is undone, also after Ctrl-C. A fault is refused if a node is down, or if it would take \
+                        the last copy of a chunk or a majority. Exits with code 7 if acknowledged \
+                        data was lost. A gateway can be killed, paused and restarted; the \
+                        workload does not use it, so run your S3 clients meanwhile.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -29,7 +32,8 @@ pub struct ChaosArgs {
     fault: Fault,
     /// The node, such as storage-2; none for a tour
     node: Option<NodeName>,
-    /// How long the fault or the tour lasts [default: until the cluster has reacted; 10m for a tour]
+    /// How long the fault or the tour lasts [default: until the cluster has reacted; 10m for a
+    /// tour]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_span)]
     time: Option<Duration>,
     /// Determines the faults and the operations, but not their timing [default: random]
@@ -53,7 +57,10 @@ fn faults() -> impl TypedValueParser<Value = Fault> {
         Fault::Wipe => "Start the node again with an empty disk",
         Fault::SlowDisk => "Delay each read and fsync by 400 ms",
         Fault::Partition => "Drop all packets from and to the node",
-        Fault::Tour => "All of these, one after the other, sometimes two at once; each step also kills a gateway",
+        Fault::Tour => {
+            "All of these, one after the other, sometimes two at once; each step also kills a \
+             gateway"
+        }
     };
 
     let values = Fault::ALL.map(|(fault, name)| PossibleValue::new(name).help(help(fault)));
@@ -68,7 +75,8 @@ impl ChaosArgs {
         let chaos = Chaos { fault: self.fault, node: self.node, time: self.time, seed: self.seed };
         chaos.check()?;
 
-        let (verdict, outcome) = run(async |world| chaos.inject(&world, &self.directory.launcher(&world)?).await)?;
+        let (verdict, outcome) =
+            run(async |world| chaos.inject(&world, &self.directory.launcher(&world)?).await)?;
         show(self.json, || verdict.json(), || verdict.text(lay_out))?;
 
         // A failed check takes precedence over an error that cut the run short.

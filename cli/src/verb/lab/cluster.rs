@@ -29,7 +29,8 @@ Examples:
   dfs-cli cluster down --purge         stop the cluster and delete its data
   dfs-cli cluster add prod prod.toml   name any cluster, for --cluster prod
 
-Without --cluster and DFS_CLUSTER, the cluster is in $XDG_STATE_HOME/dfs/cluster or ~/.local/state/dfs/cluster.";
+Without --cluster and DFS_CLUSTER, the cluster is in $XDG_STATE_HOME/dfs/cluster or \
+                        ~/.local/state/dfs/cluster.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -41,9 +42,11 @@ pub struct ClusterVerbArgs {
 #[derive(Debug, Subcommand)]
 enum ClusterVerb {
     /// Start a local cluster, or the stopped nodes of an existing one
-    #[command(
-        after_help = "Examples:\n  dfs-cli cluster up\n  dfs-cli cluster up -m 1 -s 1 -g 0 --cluster small -d\n  dfs-cli cluster up --hosts 4 -s 8\n\nA new name gets a new cluster in ~/.local/state/dfs/clusters/. A cluster with a gateway gets the user dev, who may create buckets; the output has its access key."
-    )]
+    #[command(after_help = "Examples:\n  dfs-cli cluster up\n  dfs-cli cluster up -m 1 -s 1 -g 0 \
+                            --cluster small -d\n  dfs-cli cluster up --hosts 4 -s 8\n\nA new \
+                            name gets a new cluster in ~/.local/state/dfs/clusters/. A cluster \
+                            with a gateway gets the user dev, who may create buckets; the output \
+                            has its access key.")]
     Up {
         #[command(flatten)]
         shape: ShapeArgs,
@@ -54,7 +57,8 @@ enum ClusterVerb {
         directory: DirectoryArgs,
     },
     /// Show the processes of the cluster
-    #[command(after_help = "Examples:\n  dfs-cli cluster status\n  dfs-cli cluster status --json | jq '.nodes[].pid'")]
+    #[command(after_help = "Examples:\n  dfs-cli cluster status\n  dfs-cli cluster status --json \
+                            | jq '.nodes[].pid'")]
     Status {
         /// Print JSON (described in docs/JSON.md)
         #[arg(long)]
@@ -72,7 +76,8 @@ enum ClusterVerb {
         directory: DirectoryArgs,
     },
     /// Show the last lines of the nodes' logs
-    #[command(after_help = "Examples:\n  dfs-cli cluster logs\n  dfs-cli cluster logs metadata-1 --lines 200")]
+    #[command(after_help = "Examples:\n  dfs-cli cluster logs\n  dfs-cli cluster logs metadata-1 \
+                            --lines 200")]
     Logs {
         /// Node whose log to show, such as metadata-1 [default: all]
         node: Option<NodeName>,
@@ -92,7 +97,8 @@ enum ClusterVerb {
     #[command(after_help = "Example:\n  dfs-cli cluster restart storage-2")]
     Restart(NodeArgs),
     /// Stop the cluster
-    #[command(after_help = "Examples:\n  dfs-cli cluster down\n  dfs-cli cluster down --purge --cluster small")]
+    #[command(after_help = "Examples:\n  dfs-cli cluster down\n  dfs-cli cluster down --purge \
+                            --cluster small")]
     Down {
         /// Also delete the cluster directory with all data
         #[arg(long)]
@@ -104,9 +110,9 @@ enum ClusterVerb {
         directory: DirectoryArgs,
     },
     /// Give a name to a cluster, local or not
-    #[command(
-        after_help = "Example:\n  dfs-cli cluster add prod /etc/dfs/client.toml\n  dfs-cli ls --cluster prod\n\nNames are links in $XDG_CONFIG_HOME/dfs/clusters or ~/.config/dfs/clusters."
-    )]
+    #[command(after_help = "Example:\n  dfs-cli cluster add prod /etc/dfs/client.toml\n  dfs-cli \
+                            ls --cluster prod\n\nNames are links in \
+                            $XDG_CONFIG_HOME/dfs/clusters or ~/.config/dfs/clusters.")]
     Add {
         /// The new name
         name: ClusterName,
@@ -181,11 +187,13 @@ impl DirectoryArgs {
         Ok(())
     }
 
-    /// Undoes [`reserve_name`](Self::reserve_name) if the directory was never created, or is deleted.
+    /// Undoes [`reserve_name`](Self::reserve_name) if the directory was never created, or is
+    /// deleted.
     fn release_name(&self) -> Result<(), Failure> {
         let Some(name) = self.name() else { return Ok(()) };
 
-        let is_unused = name.path().is_ok_and(|path| !path.exists() && Ok(path) == directory_for(&name));
+        let is_unused =
+            name.path().is_ok_and(|path| !path.exists() && Ok(path) == directory_for(&name));
         if is_unused {
             ClusterNames::of_user()?.forget(&name)?;
         }
@@ -204,7 +212,9 @@ impl ClusterVerbArgs {
             // `up` handles Ctrl-C itself.
             ClusterVerb::Up { shape, detach, directory } => run(async |world| {
                 directory.reserve_name()?;
-                let outcome = up::up(&directory.launcher(&world)?, directory.name(), shape.into(), detach).await;
+                let outcome =
+                    up::up(&directory.launcher(&world)?, directory.name(), shape.into(), detach)
+                        .await;
                 outcome.and(directory.release_name())
             }),
             verb => run_interruptible(async |world| verb.run(&world).await),
@@ -230,8 +240,12 @@ impl ClusterVerb {
                     || format!("{root}\n{}", table(&nodes)),
                 );
             }
-            ClusterVerb::Env { json, directory } => return env::print(&directory.launcher(world)?.s3()?, json),
-            ClusterVerb::Logs { node, lines, directory } => return logs(&directory.launcher(world)?, node, lines),
+            ClusterVerb::Env { json, directory } => {
+                return env::print(&directory.launcher(world)?.s3()?, json);
+            }
+            ClusterVerb::Logs { node, lines, directory } => {
+                return logs(&directory.launcher(world)?, node, lines);
+            }
             ClusterVerb::Kill(NodeArgs { node, directory }) => {
                 directory.launcher(world)?.kill(node).await?;
                 note(format_args!("killed {node}"));
@@ -244,20 +258,30 @@ impl ClusterVerb {
                 directory.launcher(world)?.restart(node).await?;
                 note(format_args!("{node} is ready"));
             }
-            ClusterVerb::Down { purge, yes, directory } => return down(world, &directory, purge, yes).await,
+            ClusterVerb::Down { purge, yes, directory } => {
+                return down(world, &directory, purge, yes).await;
+            }
         }
         Ok(())
     }
 }
 
 /// Stops a local cluster. With `purge`, also deletes its data, and asks first on a terminal.
-async fn down(world: &World, directory: &DirectoryArgs, purge: bool, is_confirmed: bool) -> Result<(), Failure> {
+async fn down(
+    world: &World,
+    directory: &DirectoryArgs,
+    purge: bool,
+    is_confirmed: bool,
+) -> Result<(), Failure> {
     let launcher = directory.launcher(world)?;
     let root = launcher.layout().root().display();
 
     let has_data = launcher.layout().record().exists();
     let must_ask = purge && has_data && !is_confirmed && std::io::stdin().is_terminal();
-    if must_ask && !confirmed(world, format!("Delete the cluster in {root} with all its files? [y/N] ")).await? {
+    if must_ask
+        && !confirmed(world, format!("Delete the cluster in {root} with all its files? [y/N] "))
+            .await?
+    {
         return Err(Failure::new(FailureKind::Other, "nothing was stopped or deleted"));
     }
 
@@ -345,8 +369,12 @@ mod tests {
     #[test]
     fn a_node_that_does_not_run_has_no_pid() {
         let log = PathBuf::from("/c/nodes/storage-2/log");
-        let node =
-            LocalNode { name: "storage-2".parse().unwrap(), address: ([127, 0, 0, 1], 20_001).into(), pid: None, log };
+        let node = LocalNode {
+            name: "storage-2".parse().unwrap(),
+            address: ([127, 0, 0, 1], 20_001).into(),
+            pid: None,
+            log,
+        };
 
         let text = table(std::slice::from_ref(&node)).to_string();
         assert_eq!(text.lines().nth(1), Some("storage-2  stopped    -  127.0.0.1:20001"));

@@ -1,5 +1,5 @@
-//! `demo`: a local cluster stores a file, loses its metadata leader and a storage node, and returns the file intact,
-//! also through its S3 gateway.
+//! `demo`: a local cluster stores a file, loses its metadata leader and a storage node, and returns
+//! the file intact, also through its S3 gateway.
 
 use crate::command::runtime::run_interruptible;
 use crate::verb::file::upload::{base_name, open};
@@ -18,7 +18,8 @@ Examples:
   dfs-cli demo
   dfs-cli demo film.mkv --keep
 
-It uses a new directory in $TMPDIR (or /tmp), which needs eight times the size of the file and 1 GiB.";
+It uses a new directory in $TMPDIR (or /tmp), which needs eight times the size of the file and 1 \
+                        GiB.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -38,9 +39,8 @@ impl DemoArgs {
     async fn demo(&self, world: &World) -> Result<(), Failure> {
         let file = match &self.file {
             Some(file) => file.clone(),
-            None => {
-                std::env::current_exe().map_err(|cause| Failure::local_file("find", Path::new("dfs-cli"), &cause))?
-            }
+            None => std::env::current_exe()
+                .map_err(|cause| Failure::local_file("find", Path::new("dfs-cli"), &cause))?,
         };
 
         // Open the file now, to report an unusable one before the cluster starts.
@@ -53,13 +53,24 @@ impl DemoArgs {
             _ => FileName::new("file").map_err(|error| Failure::new(FailureKind::Other, error))?,
         };
 
-        let mut journal = Journal::start(NOTES, |verb, name| Box::new(ProgressDisplay::new(verb, name, false)));
-        let outcome = demo::run(world, crate::command::build::current(), &file, &name, self.keep, &mut journal).await;
+        let mut journal =
+            Journal::start(NOTES, |verb, name| Box::new(ProgressDisplay::new(verb, name, false)));
+        let outcome = demo::run(
+            world,
+            crate::command::build::current(),
+            &file,
+            &name,
+            self.keep,
+            &mut journal,
+        )
+        .await;
         print(format_args!("\n{}", journal.table(lay_out)))?;
         let kept_directory = outcome?;
 
         if cfg!(debug_assertions) {
-            note(format_args!("this build is not optimised; for real speeds: cargo run --release -- demo"));
+            note(format_args!(
+                "this build is not optimised; for real speeds: cargo run --release -- demo"
+            ));
         }
         if let Some(root) = kept_directory.as_deref().map(Path::display) {
             note(format_args!("to use the cluster: export DFS_CLUSTER={root}"));

@@ -33,12 +33,16 @@ impl SimArgs {
         let directory = own_path.as_deref().and_then(Path::parent);
         let Some(program) = find(directory, env::var_os("PATH").as_deref()) else {
             let message = format!("found no {PROGRAM} next to this program or in the PATH");
-            return Err(Failure::new(FailureKind::NotFound, message).hint("build it: cargo build --release -p dfs-sim"));
+            return Err(Failure::new(FailureKind::NotFound, message)
+                .hint("build it: cargo build --release -p dfs-sim"));
         };
 
         // `exec` replaces this process, and returns only if it fails.
         let cause = Command::new(&program).args(self.arguments).exec();
-        Err(Failure::new(FailureKind::Other, format_args!("cannot run {}: {}", program.display(), plain(&cause))))
+        Err(Failure::new(
+            FailureKind::Other,
+            format_args!("cannot run {}: {}", program.display(), plain(&cause)),
+        ))
     }
 }
 
@@ -50,7 +54,8 @@ fn find(directory: Option<&Path>, path: Option<&OsStr>) -> Option<PathBuf> {
 }
 
 fn is_executable(file: &Path) -> bool {
-    file.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+    file.metadata()
+        .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
 #[cfg(test)]
@@ -75,7 +80,11 @@ mod tests {
         let path = env::join_paths([&plain, &listed]).unwrap();
 
         assert_eq!(find(Some(&beside), Some(&path)), Some(beside.join(PROGRAM)));
-        assert_eq!(find(Some(&plain), Some(&path)), Some(listed.join(PROGRAM)), "a file that cannot be run is none");
+        assert_eq!(
+            find(Some(&plain), Some(&path)),
+            Some(listed.join(PROGRAM)),
+            "a file that cannot be run is none"
+        );
         assert_eq!(find(Some(&plain), None), None);
         assert_eq!(find(None, Some(plain.as_os_str())), None);
     }

@@ -31,7 +31,9 @@ Examples:
   dfs-cli disks replace metadata-2                 after its data was lost, or moved aside
   dfs-cli disks replace storage-4 --keep-data      its log says that it had another disk before
 
-The node keeps its number and port. The copies on its old disk no longer count, and repair makes them again. For a disk that still works, add the new one and remove the old one instead.";
+The node keeps its number and port. The copies on its old disk no longer count, and repair makes \
+                                them again. For a disk that still works, add the new one and \
+                                remove the old one instead.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -65,9 +67,8 @@ enum DisksVerb {
     /// Give a node an empty disk in place of one that has failed
     Replace(ReplaceArgs),
     /// Move all data off a disk, and remove its node
-    #[command(
-        after_help = "Example:\n  dfs-cli disks remove /mnt/disk1\n\nIt can be interrupted and repeated. The files on the disk are not deleted."
-    )]
+    #[command(after_help = "Example:\n  dfs-cli disks remove /mnt/disk1\n\nIt can be interrupted \
+                            and repeated. The files on the disk are not deleted.")]
     Remove {
         /// The disk: its directory, or the name of its node
         #[arg(value_name = "DIR|NODE")]
@@ -86,7 +87,8 @@ struct ReplaceArgs {
     /// Empty directory on the new disk [default: the same]
     #[arg(value_name = "NEW")]
     new: Option<NamedPath>,
-    /// Accept a disk that has data of this storage node, such as after a recovery from an older backup
+    /// Accept a disk that has data of this storage node, such as after a recovery from an older
+    /// backup
     #[arg(long, conflicts_with = "new")]
     keep_data: bool,
     #[command(flatten)]
@@ -125,24 +127,32 @@ impl DisksArgs {
                         note(format_args!("{} now has:", file.name));
                     } else {
                         note(
-                            "nothing to add; for a new disk in the place of an old one, use `dfs-cli disks replace`. This machine has:",
+                            "nothing to add; for a new disk in the place of an old one, use \
+                             `dfs-cli disks replace`. This machine has:",
                         );
                     }
                     super::report(&directory, &file)
                 }
                 DisksVerb::Replace(ReplaceArgs {
-                    old, new, keep_data, disks: DiskArgs { same_disk }, force, ..
+                    old,
+                    new,
+                    keep_data,
+                    disks: DiskArgs { same_disk },
+                    force,
+                    ..
                 }) => {
                     let replacement = Replacement { old, new, keep_data, same_disk, force };
                     let (node, path) = replacement.run(world, &directory, &file, client).await?;
                     note(format_args!(
-                        "{node} starts again in {}; `dfs-cli status` shows when it has its data back",
+                        "{node} starts again in {}; `dfs-cli status` shows when it has its data \
+                         back",
                         path.display()
                     ));
                     Ok(())
                 }
                 DisksVerb::Remove { disk, .. } => {
-                    let (node, removal) = disks::remove(world, &directory, &file, client, &disk).await?;
+                    let (node, removal) =
+                        disks::remove(world, &directory, &file, client, &disk).await?;
                     note(removal_text(node, removal));
                     Ok(())
                 }
@@ -150,7 +160,9 @@ impl DisksArgs {
         );
 
         match node_to_remove {
-            Some(node) => outcome.map_err(|failure| super::explain_interruption(failure, &node.to_string())),
+            Some(node) => {
+                outcome.map_err(|failure| super::explain_interruption(failure, &node.to_string()))
+            }
             None => outcome,
         }
     }
@@ -159,12 +171,20 @@ impl DisksArgs {
 /// Describes how a node was removed, and whether its disk can be wiped.
 fn removal_text(node: NodeName, removal: Removal) -> String {
     match removal {
-        // Identify the disk by its label, not by its directory: another node's disk may be mounted there.
-        Removal::Drained => format!("removed {node}; the disk whose file NODE names {node} can be wiped"),
-        Removal::Earlier => {
-            format!("removed {node}; it had already left the cluster, so keep its disk until `dfs-cli fsck` succeeds")
+        // Identify the disk by its label, not by its directory: another node's disk may be mounted
+        // there.
+        Removal::Drained => {
+            format!("removed {node}; the disk whose file NODE names {node} can be wiped")
         }
-        Removal::Unregistered => format!("removed {node}; the cluster did not know it, so nothing was moved"),
+        Removal::Earlier => {
+            format!(
+                "removed {node}; it had already left the cluster, so keep its disk until `dfs-cli \
+                 fsck` succeeds"
+            )
+        }
+        Removal::Unregistered => {
+            format!("removed {node}; the cluster did not know it, so nothing was moved")
+        }
     }
 }
 
@@ -173,7 +193,8 @@ fn show(reports: Vec<DiskReport>, as_json: bool) -> Result<(), Failure> {
         return print_lines(reports);
     }
 
-    let size_text = |bytes: Option<u64>| bytes.map_or("-".to_owned(), |bytes| ByteCount(bytes).to_string());
+    let size_text =
+        |bytes: Option<u64>| bytes.map_or("-".to_owned(), |bytes| ByteCount(bytes).to_string());
     let mut table = Table::new(["NODE", ">PORT", "STATE", "DISK", ">USED", ">FREE", "DIRECTORY"]);
     for DiskReport { node, directory, port, state, disk, used_bytes, free_bytes } in reports {
         table.row([

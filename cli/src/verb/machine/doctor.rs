@@ -8,7 +8,9 @@ use crate::view::table::count;
 use crate::view::terminal::{Stream, Tone};
 use clap::Args;
 use dfs_client::failure::{Failure, FailureKind};
-use dfs_machine::doctor::{CheckResult, Finding, check_client, check_disk, check_machine, check_system};
+use dfs_machine::doctor::{
+    CheckResult, Finding, check_client, check_disk, check_machine, check_system,
+};
 use dfs_machine::probe;
 use futures_util::future::join_all;
 use std::path::PathBuf;
@@ -19,7 +21,8 @@ Examples:
   dfs-cli doctor --data /mnt/disk1 /mnt/disk2      before `init` or `join`
   dfs-cli doctor --json | jq 'select(.result != \"ok\")'
 
-On a machine of a cluster, run it as root. Elsewhere it checks the connection to the cluster as a client. It exits with code 1 if it finds a problem; warnings do not count.";
+On a machine of a cluster, run it as root. Elsewhere it checks the connection to the cluster as a \
+                        client. It exits with code 1 if it finds a problem; warnings do not count.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -45,8 +48,8 @@ impl DoctorArgs {
             return print_lines([probe::respond(request)]);
         }
 
-        let is_machine =
-            self.machine.dir.is_some() || (self.cluster.choice.cluster.is_none() && self.machine.has_joined());
+        let is_machine = self.machine.dir.is_some()
+            || (self.cluster.choice.cluster.is_none() && self.machine.has_joined());
         let mut findings = Vec::from(check_system());
         let machine = if is_machine { Some(self.machine.open()?) } else { None };
 
@@ -54,11 +57,13 @@ impl DoctorArgs {
         let root = machine.as_ref().map(|directory| directory.root());
         let check_new_disks = || {
             runtime::block_on(async {
-                Ok(join_all(self.data.iter().map(|path| check_disk(path, None, reserve, root))).await)
+                Ok(join_all(self.data.iter().map(|path| check_disk(path, None, reserve, root)))
+                    .await)
             })
         };
         let disk_findings = match &machine {
-            // Check the `--data` directories as the calling user, because the service's user does not own them yet.
+            // Check the `--data` directories as the calling user, because the service's user does
+            // not own them yet.
             Some(directory) => directory.privileges.as_caller(check_new_disks)?,
             None => check_new_disks()?,
         };

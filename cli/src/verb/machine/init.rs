@@ -16,7 +16,8 @@ Examples:
   dfs-cli init --data /mnt/disk1 /mnt/disk2
   dfs-cli init --data /srv/dfs --address 10.0.0.1 --zone east
 
-Then start the service with `systemctl enable --now dfs`, and add machines with `dfs-cli invite`. Run as root, it gives the directories to the user of the service.";
+Then start the service with `systemctl enable --now dfs`, and add machines with `dfs-cli invite`. \
+                        Run as root, it gives the directories to the user of the service.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -43,18 +44,29 @@ pub struct InitArgs {
 impl InitArgs {
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.create()?;
-        let InitArgs { data, disks: DiskArgs { same_disk }, host, recovery_key, admin, file, .. } = self;
+        let InitArgs {
+            data, disks: DiskArgs { same_disk }, host, recovery_key, admin, file, ..
+        } = self;
         let is_address_guessed = host.address.is_none() && dfs_machine::network::has_choice();
 
-        let founding = Founding { data, same_disk, host: host.into(), recovery_key, admin, client_file: file.path()? };
-        let (file, admin) = runtime::run_interruptible(async |world| founding.run(&world, &directory).await)?;
+        let founding = Founding {
+            data,
+            same_disk,
+            host: host.into(),
+            recovery_key,
+            admin,
+            client_file: file.path()?,
+        };
+        let (file, admin) =
+            runtime::run_interruptible(async |world| founding.run(&world, &directory).await)?;
 
         note(format_args!("created the cluster {} on {}:", file.cluster, file.name));
         super::report(&directory, &file)?;
         if is_address_guessed {
             let addresses = dfs_machine::network::own_addresses();
             note(format_args!(
-                "this machine has {addresses}; if others cannot reach {}, run: dfs-cli set-address IP",
+                "this machine has {addresses}; if others cannot reach {}, run: dfs-cli \
+                 set-address IP",
                 file.address
             ));
         }
@@ -63,7 +75,10 @@ impl InitArgs {
             own_client_file::report(&founding.client_file, &admin);
             Ok(())
         })?;
-        note(format_args!("wrote {}: move it to a safe place outside the cluster", founding.recovery_key.display()));
+        note(format_args!(
+            "wrote {}: move it to a safe place outside the cluster",
+            founding.recovery_key.display()
+        ));
         Ok(())
     }
 }

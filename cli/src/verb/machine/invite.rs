@@ -22,7 +22,8 @@ Examples:
   dfs-cli invite user alice --for 2d
   dfs-cli invite list
 
-It prints one line, which `dfs-cli join` takes. Whoever has the line can join: hand it over in private.";
+It prints one line, which `dfs-cli join` takes. Whoever has the line can join: hand it over in \
+                        private.";
 
 /// How long an invitation is valid by default.
 pub const VALIDITY_DEFAULT: Duration = Duration::from_secs(3600);
@@ -39,20 +40,20 @@ pub struct InviteArgs {
 #[derive(Debug, Subcommand)]
 enum InviteVerb {
     /// Invite machines with disks
-    #[command(after_help = "Example:\n  dfs-cli invite storage --uses 4 | ssh oak dfs-cli join - --data /mnt/disk1")]
+    #[command(after_help = "Example:\n  dfs-cli invite storage --uses 4 | ssh oak dfs-cli join - \
+                            --data /mnt/disk1")]
     Storage(Terms),
     /// Invite machines that run a metadata node, and may have disks
-    #[command(
-        after_help = "Example:\n  dfs-cli invite metadata --uses 2\n\nA metadata node has the keys of the whole cluster."
-    )]
+    #[command(after_help = "Example:\n  dfs-cli invite metadata --uses 2\n\nA metadata node has \
+                            the keys of the whole cluster.")]
     Metadata(Terms),
     /// Invite machines that run an S3 gateway
-    #[command(after_help = "Example:\n  dfs-cli invite gateway\n\nA gateway can use the access keys of all users.")]
+    #[command(after_help = "Example:\n  dfs-cli invite gateway\n\nA gateway can use the access \
+                            keys of all users.")]
     Gateway(Terms),
     /// Invite a user; a new one gets all rights on home/NAME
-    #[command(
-        after_help = "Example:\n  dfs-cli invite user alice\n\nEach machine of a user needs one use. `dfs-cli users add` also sets a quota."
-    )]
+    #[command(after_help = "Example:\n  dfs-cli invite user alice\n\nEach machine of a user \
+                            needs one use. `dfs-cli users add` also sets a quota.")]
     User {
         /// Name of the user
         #[arg(value_parser = principal_name)]
@@ -104,7 +105,11 @@ struct Terms {
 pub fn validity(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_millis(INVITATION_VALIDITY_MAX_MS);
     let time = parse_span(text).map_err(|error| error.to_string())?;
-    if allowed.contains(&time) { Ok(time) } else { Err("it must be between a second and 30 days".to_owned()) }
+    if allowed.contains(&time) {
+        Ok(time)
+    } else {
+        Err("it must be between a second and 30 days".to_owned())
+    }
 }
 
 impl InviteArgs {
@@ -116,10 +121,16 @@ impl InviteArgs {
             InviteVerb::User { name, terms } => (InvitedRole::User(name), terms),
             InviteVerb::Admin { name, terms } => (InvitedRole::Admin(name), terms),
             InviteVerb::List { json, cluster } => {
-                return run_with_client(|world| cluster.client(world), async |_, client| list(client, json).await);
+                return run_with_client(
+                    |world| cluster.client(world),
+                    async |_, client| list(client, json).await,
+                );
             }
             InviteVerb::Revoke { id, cluster } => {
-                return run_with_client(|world| cluster.client(world), async |_, client| revoke(client, &id).await);
+                return run_with_client(
+                    |world| cluster.client(world),
+                    async |_, client| revoke(client, &id).await,
+                );
             }
         };
 
@@ -154,21 +165,33 @@ async fn add_if_new(client: &Client, name: &str) -> Result<(), Failure> {
 }
 
 /// Creates an invitation, and prints it with instructions for its use.
-pub async fn invite(client: &Client, role: InvitedRole, uses: u32, time: Duration) -> Result<(), Failure> {
+pub async fn invite(
+    client: &Client,
+    role: InvitedRole,
+    uses: u32,
+    time: Duration,
+) -> Result<(), Failure> {
     let invitation = client.joining().invite(role, uses, time).await?;
     if let InvitedRole::User(name) = &invitation.role
         && client.joining().has_administrator(name).await?
     {
         note(format_args!(
-            "warning: an administrator is called {name} too, and `dfs-cli users remove {name}` locks out both"
+            "warning: an administrator is called {name} too, and `dfs-cli users remove {name}` \
+             locks out both"
         ));
-        note("this invitation is for an ordinary user; `dfs-cli invite admin NAME` invites an administrator");
+        note(
+            "this invitation is for an ordinary user; `dfs-cli invite admin NAME` invites an \
+             administrator",
+        );
     }
 
     print(invitation.reveal() + "\n")?;
 
-    let data_option =
-        if matches!(invitation.role, InvitedRole::Storage | InvitedRole::Metadata) { " --data DIR…" } else { "" };
+    let data_option = if matches!(invitation.role, InvitedRole::Storage | InvitedRole::Metadata) {
+        " --data DIR…"
+    } else {
+        ""
+    };
     let id = invitation.id().to_string();
     let uses = count(uses.into(), "machine", "machines");
     note(format_args!(
@@ -194,7 +217,14 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
     let mut table = Table::new(["ID", "FOR", "STATE", "USED", "EXPIRES (UTC)", "BY"]);
     for info in &invitations {
         let InvitationReport { id, role, state, used, uses, by, .. } = info.into();
-        table.row([&&id[..ID_DIGITS], &role, &state, &format!("{used} of {uses}"), &utc(info.expires), &by]);
+        table.row([
+            &&id[..ID_DIGITS],
+            &role,
+            &state,
+            &format!("{used} of {uses}"),
+            &utc(info.expires),
+            &by,
+        ]);
     }
     print(table)
 }
@@ -210,14 +240,19 @@ async fn revoke(client: &Client, id: &str) -> Result<(), Failure> {
     let mut invitations = client.joining().invitations().await?;
     invitations.retain(|invitation| !id.is_empty() && invitation.key.to_string().starts_with(&id));
     let [InvitationInfo { key, role, used, .. }] = &invitations[..] else {
-        let (kind, quantity) =
-            if invitations.is_empty() { (FailureKind::NotFound, "no") } else { (FailureKind::Usage, "more than one") };
-        return Err(
-            Failure::new(kind, format_args!("{quantity} invitation has such an id")).hint("see `dfs-cli invite list`")
-        );
+        let (kind, quantity) = if invitations.is_empty() {
+            (FailureKind::NotFound, "no")
+        } else {
+            (FailureKind::Usage, "more than one")
+        };
+        return Err(Failure::new(kind, format_args!("{quantity} invitation has such an id"))
+            .hint("see `dfs-cli invite list`"));
     };
 
     client.joining().revoke_invitation(*key).await?;
-    note(format_args!("revoked the invitation for {role}; it was used {}", count((*used).into(), "time", "times")));
+    note(format_args!(
+        "revoked the invitation for {role}; it was used {}",
+        count((*used).into(), "time", "times")
+    ));
     Ok(())
 }

@@ -20,7 +20,9 @@ Examples:
   dfs-cli join INVITATION                          a user; then: dfs-cli ls
   dfs-cli join - --data /mnt/disk1 < invitation    keeps the invitation out of the shell's history
 
-`dfs-cli invite` makes invitations. The keys are made here, and never leave this machine. An interrupted join can be repeated. With another invitation, a machine gets another role.";
+`dfs-cli invite` makes invitations. The keys are made here, and never leave this machine. An \
+                        interrupted join can be repeated. With another invitation, a machine gets \
+                        another role.";
 
 /// Maximum size of an invitation on standard input, in bytes.
 const INPUT_BYTES_MAX: u64 = 64 * 1024;
@@ -70,8 +72,9 @@ impl JoinArgs {
         if matches!(invitation.role, InvitedRole::User(_) | InvitedRole::Admin(_)) {
             let path = self.file.path()?;
             let machine = self.machine.path();
-            let identity =
-                runtime::run_interruptible(async |world| join_user(&world, &invitation, &path, &machine, NOTES).await)?;
+            let identity = runtime::run_interruptible(async |world| {
+                join_user(&world, &invitation, &path, &machine, NOTES).await
+            })?;
 
             note(format_args!("joined the cluster {} as {}", invitation.cluster, invitation.role));
             own_client_file::report(&path, &identity);
@@ -88,8 +91,9 @@ impl JoinArgs {
             host: self.host.into(),
             gateway,
         };
-        let (file, has_changed) =
-            runtime::run_interruptible(async |world| joining.run(&world, &directory, &invitation).await)?;
+        let (file, has_changed) = runtime::run_interruptible(async |world| {
+            joining.run(&world, &directory, &invitation).await
+        })?;
 
         if has_changed {
             note(format_args!("joined the cluster {} as {}:", file.cluster, file.name));
@@ -103,8 +107,11 @@ impl JoinArgs {
         // `--data` takes any number of values, so it also consumes an invitation that follows it.
         let is_invitation = |text: &str| text.parse::<Invitation>().is_ok();
         if self.data.iter().any(|directory| directory.path().to_str().is_some_and(is_invitation)) {
-            return Err(Failure::new(FailureKind::Usage, "the invitation is among the directories")
-                .hint("put it before --data"));
+            return Err(Failure::new(
+                FailureKind::Usage,
+                "the invitation is among the directories",
+            )
+            .hint("put it before --data"));
         }
 
         read_invitation(&self.invitation, "invite")
@@ -117,9 +124,10 @@ impl JoinArgs {
         let is_user = matches!(role, InvitedRole::User(_) | InvitedRole::Admin(_));
 
         let (cause, fix) = match role {
-            InvitedRole::Storage if self.data.is_empty() => {
-                ("a machine with disks", "name them with --data DIR…, or use one from `dfs-cli invite user`")
-            }
+            InvitedRole::Storage if self.data.is_empty() => (
+                "a machine with disks",
+                "name them with --data DIR…, or use one from `dfs-cli invite user`",
+            ),
             _ if (is_user || *role == InvitedRole::Gateway) && !self.data.is_empty() => {
                 ("no disks", "leave out --data, or use one from `dfs-cli invite storage`")
             }
@@ -132,8 +140,11 @@ impl JoinArgs {
             _ => return Ok(()),
         };
 
-        Err(Failure::new(FailureKind::Usage, format_args!("this invitation is for {role}, which means {cause}"))
-            .hint(fix))
+        Err(Failure::new(
+            FailureKind::Usage,
+            format_args!("this invitation is for {role}, which means {cause}"),
+        )
+        .hint(fix))
     }
 }
 

@@ -13,7 +13,10 @@ const EXAMPLES: &str = "\
 Example:
   dfs-cli leave
 
-Run it as root on the machine, while its service runs. It waits until all chunks have their copies elsewhere, removes the nodes, and revokes the keys of the machine. It deletes no data. For a machine that is gone, an administrator runs `dfs-cli nodes remove --host NAME`.";
+Run it as root on the machine, while its service runs. It waits until all chunks have their copies \
+                        elsewhere, removes the nodes, and revokes the keys of the machine. It \
+                        deletes no data. For a machine that is gone, an administrator runs \
+                        `dfs-cli nodes remove --host NAME`.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -21,7 +24,8 @@ pub struct LeaveArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Only forget the cluster, because it no longer exists, has removed this machine, or this is a clone
+    /// Only forget the cluster, because it no longer exists, has removed this machine, or this is a
+    /// clone
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -37,25 +41,41 @@ impl LeaveArgs {
         run_interruptible(async |world| {
             for gateway in last_gateways(&world, &directory, &file).await {
                 note(format_args!(
-                    "warning: {gateway} ends with this machine, and no other gateway runs; S3 clients need one, which `dfs-cli invite gateway` adds"
+                    "warning: {gateway} ends with this machine, and no other gateway runs; S3 \
+                     clients need one, which `dfs-cli invite gateway` adds"
                 ));
             }
 
             let action = if self.force { "delete the keys of" } else { "move all data off" };
-            if !self.yes && !confirmed(&world, format!("{action} {}, and leave the cluster? [y/N] ", file.name)).await?
+            if !self.yes
+                && !confirmed(
+                    &world,
+                    format!("{action} {}, and leave the cluster? [y/N] ", file.name),
+                )
+                .await?
             {
                 return Err(Failure::new(FailureKind::Other, "this machine stays in the cluster"));
             }
 
             let remaining_data = leave(&world, &directory, file.clone(), self.force).await?;
-            let outcome =
-                if self.force { "has forgotten the cluster without moving any data" } else { "has left the cluster" };
-            note(format_args!("{} {outcome}, and its service ends; disable it: systemctl disable dfs", file.name));
+            let outcome = if self.force {
+                "has forgotten the cluster without moving any data"
+            } else {
+                "has left the cluster"
+            };
+            note(format_args!(
+                "{} {outcome}, and its service ends; disable it: systemctl disable dfs",
+                file.name
+            ));
 
             for LeftData { node, directory, removal } in remaining_data {
-                let advice = "; it had already left the cluster, so keep it until `dfs-cli fsck` succeeds";
+                let advice =
+                    "; it had already left the cluster, so keep it until `dfs-cli fsck` succeeds";
                 let advice = if removal == Some(Removal::Earlier) { advice } else { "" };
-                note(format_args!("the data of {node} is still in {}{advice}", directory.display()));
+                note(format_args!(
+                    "the data of {node} is still in {}{advice}",
+                    directory.display()
+                ));
             }
             Ok(())
         })

@@ -16,7 +16,10 @@ Examples:
   systemctl enable --now dfs
   dfs-cli serve --dir /srv/dfs
 
-It runs what `dfs-cli init` or `dfs-cli join` set up: one process for each disk, and for a metadata node, a gateway and each mirror. A disk that fails, hangs or is not mounted stops only its own process. All processes log to standard error.";
+It runs what `dfs-cli init` or `dfs-cli join` set up: one process for each disk, and for a \
+                        metadata node, a gateway and each mirror. A disk that fails, hangs or is \
+                        not mounted stops only its own process. All processes log to standard \
+                        error.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -40,12 +43,18 @@ impl ServeArgs {
         }
 
         if let Some(root) = self.mirror {
-            // Set the process name. The service starts it as `/proc/self/exe`, so `ps` would show `exe`.
+            // Set the process name. The service starts it as `/proc/self/exe`, so `ps` would show
+            // `exe`.
             let _ = rustix::thread::set_name(c"dfs-cli");
             runtime::avoid_huge_pages();
 
             return runtime::run(async |world| {
-                let repeats = logging::start(format!("mirror-{root}"), &LogFilter::default(), LogFormat::Text, None)?;
+                let repeats = logging::start(
+                    format!("mirror-{root}"),
+                    &LogFilter::default(),
+                    LogFormat::Text,
+                    None,
+                )?;
                 let _reporting = report_repeats(&world.scope, repeats);
                 let mut interrupt = Interrupt::listen()?;
                 tokio::select! {
@@ -59,7 +68,8 @@ impl ServeArgs {
             let repeats = logging::start("service", &LogFilter::default(), LogFormat::Text, None)?;
             let _reporting = report_repeats(&world.scope, repeats);
             let mut interrupt = Interrupt::listen()?;
-            serve(&world, &directory, file, Arc::default(), async || interrupt.received().await).await
+            serve(&world, &directory, file, Arc::default(), async || interrupt.received().await)
+                .await
         })
     }
 }

@@ -16,7 +16,8 @@ Examples:
   dfs-cli set-address 10.0.0.14                    this machine has got another address
   dfs-cli set-address --metadata 10.0.0.11:7001    all metadata nodes that it knows have moved
 
-Run it as root on the machine. The service restarts its nodes, and they tell the cluster. No data moves.";
+Run it as root on the machine. The service restarts its nodes, and they tell the cluster. No data \
+                        moves.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -38,11 +39,14 @@ impl SetAddressArgs {
     pub fn run(self) -> Result<(), Failure> {
         let directory = self.machine.open()?;
         let client_file = default_path().ok();
-        let change = AddressChange { own: self.address, is_translated: self.nat, metadata: self.metadata };
-        let (file, has_client_file) =
-            run_interruptible(async |world| change.run(&world, &directory, client_file.as_deref()).await)?;
+        let change =
+            AddressChange { own: self.address, is_translated: self.nat, metadata: self.metadata };
+        let (file, has_client_file) = run_interruptible(async |world| {
+            change.run(&world, &directory, client_file.as_deref()).await
+        })?;
 
-        let suffix = if has_client_file { " these addresses, and your client file too" } else { "" };
+        let suffix =
+            if has_client_file { " these addresses, and your client file too" } else { "" };
         note(format_args!("{} now has{suffix}:", file.name));
         super::report(&directory, &file)?;
 
@@ -50,7 +54,8 @@ impl SetAddressArgs {
             for node in file.nodes_of(Role::Metadata) {
                 let address = file.address_of(node);
                 note(format_args!(
-                    "if no other metadata node has kept its address, run on the other machines: dfs-cli set-address --metadata {address}"
+                    "if no other metadata node has kept its address, run on the other machines: \
+                     dfs-cli set-address --metadata {address}"
                 ));
             }
         }

@@ -26,7 +26,9 @@ Examples:
   dfs-cli certs rotate --recovery-key recovery.key
   dfs-cli certs issue --role metadata --name 1
 
-A cluster from `dfs-cli init` signs and renews its certificates itself. `ca`, `issue` and `dev` are for clusters with an authority of their own. Whoever has recovery.key or ca.key can act as any node or client: keep them off the nodes.";
+A cluster from `dfs-cli init` signs and renews its certificates itself. `ca`, `issue` and `dev` \
+                        are for clusters with an authority of their own. Whoever has recovery.key \
+                        or ca.key can act as any node or client: keep them off the nodes.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -61,9 +63,9 @@ enum CertsVerb {
         dir: PathBuf,
     },
     /// Issue a certificate with a new key
-    #[command(after_help = "Examples:\n  dfs-cli certs issue --role storage --name 4\n  \
-                                        dfs-cli certs issue --role gateway --name 1\n  \
-                                        dfs-cli certs issue --role client --name alice --days 30")]
+    #[command(after_help = "Examples:\n  dfs-cli certs issue --role storage --name 4\n  dfs-cli \
+                            certs issue --role gateway --name 1\n  dfs-cli certs issue --role \
+                            client --name alice --days 30")]
     Issue {
         /// Role of the certificate's owner: metadata, storage, gateway, client or admin
         #[arg(long)]
@@ -130,10 +132,13 @@ impl CertsVerb {
                 print(created_line(&files.certificate) + &created_line(&files.key))
             }
             CertsVerb::Issue { role, name, days, dir } => {
-                let files = CertificateDirectory::new(&dir, NOTES).issue(&world, role, &name, days)?;
+                let files =
+                    CertificateDirectory::new(&dir, NOTES).issue(&world, role, &name, days)?;
                 print(created_line(&files.certificate) + &created_line(&files.key))
             }
-            CertsVerb::Renew(_) => unreachable!("it may change the user, so it runs before any thread"),
+            CertsVerb::Renew(_) => {
+                unreachable!("it may change the user, so it runs before any thread")
+            }
             CertsVerb::Rotate(arguments) => arguments.run(&world).await,
             CertsVerb::Admin(arguments) => arguments.run(&world).await,
             CertsVerb::Show { file } => show(&file, world.wall_clock.now()),

@@ -27,7 +27,10 @@ Examples:
   dfs-cli node gateway --config /etc/dfs/gateway.toml
   dfs-cli node metadata --config node.toml --init --members 1=10.0.0.1:7001
 
-`dfs-cli serve` runs the nodes of a machine that has joined; this command is for clusters with an authority of their own. Each setting can be given in the file (KEY = VALUE), in the environment (DFS_KEY) or as an option. Options override the environment, which overrides the file.";
+`dfs-cli serve` runs the nodes of a machine that has joined; this command is for clusters with an \
+                        authority of their own. Each setting can be given in the file (KEY = \
+                        VALUE), in the environment (DFS_KEY) or as an option. Options override \
+                        the environment, which overrides the file.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -69,38 +72,55 @@ impl NodeArgs {
         }
 
         let machine = self.machine()?;
-        let mut settings = self.settings(machine.as_ref(), |sources| NodeSettings::load(self.role, sources))?;
+        let mut settings =
+            self.settings(machine.as_ref(), |sources| NodeSettings::load(self.role, sources))?;
         settings.may_be_empty = self.join || self.init;
         let initialisation = self.initialisation(&settings)?;
 
         if self.role == Role::Metadata {
             runtime::avoid_huge_pages();
         }
-        let repeats =
-            logging::start(settings.name(), &settings.log_level, settings.log_format, settings.audit_log.as_deref())?;
+        let repeats = logging::start(
+            settings.name(),
+            &settings.log_level,
+            settings.log_format,
+            settings.audit_log.as_deref(),
+        )?;
 
         let disk = machine.map(|machine| ServiceDisk::new(machine, &settings)).transpose()?;
-        let threads = if self.role == Role::Metadata { METADATA_THREADS_MAX } else { runtime::THREADS_MAX };
+        let threads =
+            if self.role == Role::Metadata { METADATA_THREADS_MAX } else { runtime::THREADS_MAX };
         let work = daemon::run(settings, disk.as_ref(), initialisation, build::current(), repeats);
 
         runtime::block_on_with(threads, work).map_err(|failure| match &disk {
-            // Name the node in the error: the nodes of a service share one log, except in a local cluster.
-            Some(ServiceDisk { label, path, home: None, .. }) => {
-                Failure { message: format!("{} in {}: {}", label.node, path.display(), failure.message), ..failure }
-            }
+            // Name the node in the error: the nodes of a service share one log, except in a local
+            // cluster.
+            Some(ServiceDisk { label, path, home: None, .. }) => Failure {
+                message: format!("{} in {}: {}", label.node, path.display(), failure.message),
+                ..failure
+            },
             _ => failure,
         })
     }
 
     /// Returns the request to initialise a new cluster, if `--init` is given.
-    fn initialisation(&self, settings: &NodeSettings) -> Result<Option<InitialiseCluster>, Failure> {
+    fn initialisation(
+        &self,
+        settings: &NodeSettings,
+    ) -> Result<Option<InitialiseCluster>, Failure> {
         let Some(members) = &self.members else { return Ok(None) };
         if self.role != Role::Metadata {
-            return Err(Failure::new(FailureKind::Usage, "only a metadata node can initialise a cluster"));
+            return Err(Failure::new(
+                FailureKind::Usage,
+                "only a metadata node can initialise a cluster",
+            ));
         }
 
         members.check(settings)?;
-        Ok(Some(InitialiseCluster { members: members.0.clone(), settings: self.cluster_settings()? }))
+        Ok(Some(InitialiseCluster {
+            members: members.0.clone(),
+            settings: self.cluster_settings()?,
+        }))
     }
 
     /// Opens the machine's directory, if the service started this process.
@@ -110,7 +130,8 @@ impl NodeArgs {
 
     /// Reads the node's settings.
     ///
-    /// They come from the machine's directory if there is one, and otherwise from the configuration file, the environment and the options.
+    /// They come from the machine's directory if there is one, and otherwise from the configuration
+    /// file, the environment and the options.
     fn settings<T>(
         &self,
         machine: Option<&MachineDirectory>,
@@ -120,20 +141,23 @@ impl NodeArgs {
             return load_settings(self.config.as_deref(), self.flags.0.clone(), parse);
         };
 
-        // Set the process name. The service starts it as `/proc/self/exe`, so `ps` would show `exe`.
+        // Set the process name. The service starts it as `/proc/self/exe`, so `ps` would show
+        // `exe`.
         let _ = rustix::thread::set_name(c"dfs-cli");
 
         let file = directory.read()?;
-        let node = file.nodes_of(self.role).find(|node| self.flags.0.contains(&("node", node.name.id.to_string())));
-        let node = node.ok_or_else(|| Failure::new(FailureKind::NotFound, "this machine has no such node"))?;
+        let node = file
+            .nodes_of(self.role)
+            .find(|node| self.flags.0.contains(&("node", node.name.id.to_string())));
+        let node = node
+            .ok_or_else(|| Failure::new(FailureKind::NotFound, "this machine has no such node"))?;
         directory.settings(&file, node, parse)
     }
 
     fn run_gateway(self) -> Result<(), Failure> {
         if self.join || self.init {
-            return Err(
-                Failure::new(FailureKind::Usage, "a gateway has no data directory").hint("leave out --join and --init")
-            );
+            return Err(Failure::new(FailureKind::Usage, "a gateway has no data directory")
+                .hint("leave out --join and --init"));
         }
 
         let machine = self.machine()?;
@@ -144,7 +168,8 @@ impl NodeArgs {
         }
         runtime::avoid_huge_pages();
         let lock = machine.map(|machine| machine.node_lock(settings.name()));
-        let repeats = logging::start(settings.name(), &settings.log_level, settings.log_format, None)?;
+        let repeats =
+            logging::start(settings.name(), &settings.log_level, settings.log_format, None)?;
 
         runtime::run(async |world| {
             let _reporting = report_repeats(&world.scope, repeats);
@@ -202,7 +227,10 @@ mod tests {
     fn the_settings_of_a_new_cluster_are_checked_before_it_starts() {
         let settings = |arguments: &[&str]| {
             let init = ["dfs-cli", "metadata", "--init", "--members", "1=10.0.0.1:7001"];
-            CommandLine::try_parse_from(init.iter().chain(arguments)).unwrap().node.cluster_settings()
+            CommandLine::try_parse_from(init.iter().chain(arguments))
+                .unwrap()
+                .node
+                .cluster_settings()
         };
 
         assert_eq!(settings(&[]).unwrap(), ClusterSettings::default());

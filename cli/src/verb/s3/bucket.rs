@@ -24,19 +24,22 @@ Examples:
   dfs-cli s3 bucket create images
   dfs-cli s3 bucket create backups --owner alice --object-lock
 
-The owner gets all rights on the new directory. `dfs-cli users set` changes how many buckets a user may own.";
+The owner gets all rights on the new directory. `dfs-cli users set` changes how many buckets a \
+                               user may own.";
 
 const ADOPT_EXAMPLES: &str = "\
 Example:
   dfs-cli s3 bucket adopt photos --owner alice
 
-You need `manage` on the directory. Its files become objects and stay as they are. The owner gets all rights on it.";
+You need `manage` on the directory. Its files become objects and stay as they are. The owner gets \
+                              all rights on it.";
 
 const SET_EXAMPLES: &str = "\
 Example:
   dfs-cli s3 bucket set photos --owner bob
 
-The new owner gets all rights, and the bucket counts for its quota. The former owner loses its grant on the bucket.";
+The new owner gets all rights, and the bucket counts for its quota. The former owner loses its \
+                            grant on the bucket.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
@@ -122,9 +125,12 @@ impl BucketArgs {
             |world| cluster.client(world),
             async |_, client| match &self.verb {
                 BucketVerb::Create { object_lock, bucket } => {
-                    create(client, CreateBucket { has_locking: *object_lock, ..bucket.request() }).await
+                    create(client, CreateBucket { has_locking: *object_lock, ..bucket.request() })
+                        .await
                 }
-                BucketVerb::Adopt(bucket) => create(client, CreateBucket { adopts: true, ..bucket.request() }).await,
+                BucketVerb::Adopt(bucket) => {
+                    create(client, CreateBucket { adopts: true, ..bucket.request() }).await
+                }
                 BucketVerb::Set { name, owner, .. } => {
                     let directory = client.buckets().find(name).await?.info.directory;
                     client.buckets().set_owner(directory, owner).await?;
@@ -132,7 +138,9 @@ impl BucketArgs {
                     Ok(())
                 }
                 BucketVerb::List { json, .. } => list(client, *json).await,
-                BucketVerb::Remove { name, keep_files, .. } => remove(client, name, *keep_files).await,
+                BucketVerb::Remove { name, keep_files, .. } => {
+                    remove(client, name, *keep_files).await
+                }
             },
         )
     }
@@ -185,9 +193,14 @@ async fn remove(client: &Client, name: &BucketName, keeps_files: bool) -> Result
 
     if let Err(error) = client.buckets().remove(bucket.directory, keeps_files).await {
         let explanation = client.buckets().explain_not_empty(bucket.directory, &error).await;
-        return Err(explanation.map_or(error.into(), |text| Failure::new(FailureKind::Refused, text)));
+        return Err(
+            explanation.map_or(error.into(), |text| Failure::new(FailureKind::Refused, text))
+        );
     }
 
-    note(format_args!("removed the bucket {name}{}", if keeps_files { "; its directory stays" } else { "" }));
+    note(format_args!(
+        "removed the bucket {name}{}",
+        if keeps_files { "; its directory stays" } else { "" }
+    ));
     Ok(())
 }

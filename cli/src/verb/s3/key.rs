@@ -36,15 +36,18 @@ const FIRST_BUCKETS: u32 = 100;
 const CREATE_EXAMPLES: &str = "\
 Examples:
   dfs-cli s3 key create
-  dfs-cli s3 key create --user alice --endpoint https://s3.example.org
+  dfs-cli s3 key create --user alice \
+                               --endpoint https://s3.example.org
 
-It prints settings for aws, rclone and restic. The secret is shown only once. For an administrator who is no user yet, it adds a user of the same name.";
+It prints settings for aws, rclone and restic. The secret is shown only once. For an administrator \
+                               who is no user yet, it adds a user of the same name.";
 
 const IMPORT_EXAMPLES: &str = "\
 Example:
   dfs-cli s3 key import BACKUPKEY2024 --user backup < secret.txt
 
-The secret is read from standard input, because other users of this machine can see arguments. Only administrators can import keys.";
+The secret is read from standard input, because other users of this machine can see arguments. \
+                               Only administrators can import keys.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -138,7 +141,12 @@ impl From<&AccessKeyInfo> for AccessKeyReport {
     fn from(key: &AccessKeyInfo) -> AccessKeyReport {
         let access_key_id = key.id.to_string();
         let user = key.user.clone();
-        AccessKeyReport { access_key_id, user, created: rfc3339(key.created), imported: key.is_imported }
+        AccessKeyReport {
+            access_key_id,
+            user,
+            created: rfc3339(key.created),
+            imported: key.is_imported,
+        }
     }
 }
 
@@ -180,10 +188,15 @@ impl CreateArgs {
             result => result?,
         };
 
-        let local_endpoint = || Some(DirectoryArgs::of(&self.cluster).launcher(world).ok()?.s3().ok()?.endpoint());
-        let endpoint = self.endpoint.clone().or_else(local_endpoint).map(|endpoint| endpoint.to_string());
+        let local_endpoint =
+            || Some(DirectoryArgs::of(&self.cluster).launcher(world).ok()?.s3().ok()?.endpoint());
+        let endpoint =
+            self.endpoint.clone().or_else(local_endpoint).map(|endpoint| endpoint.to_string());
 
-        note(format_args!("created access key {} for {}; its secret is shown only now", key.info.id, key.info.user));
+        note(format_args!(
+            "created access key {} for {}; its secret is shown only now",
+            key.info.id, key.info.user
+        ));
         if endpoint.is_none() && !self.json {
             note(format_args!("replace {UNKNOWN_ENDPOINT} by the URL of a gateway"));
         }
@@ -193,7 +206,9 @@ impl CreateArgs {
             secret_access_key: key.secret.reveal().to_owned(),
             endpoint: endpoint.clone(),
         };
-        show(self.json, report, || settings(&key.clone().into(), endpoint.as_deref().unwrap_or(UNKNOWN_ENDPOINT)))
+        show(self.json, report, || {
+            settings(&key.clone().into(), endpoint.as_deref().unwrap_or(UNKNOWN_ENDPOINT))
+        })
     }
 }
 
@@ -202,17 +217,24 @@ impl CreateArgs {
 /// Only users can have access keys. Fails if the caller is not an administrator.
 async fn create_with_user(client: &Client, user: &str) -> Result<AccessKey, Failure> {
     if client.identity().role != Role::Admin {
-        let failure = Failure::from(ClientError::Refused(Refusal::UnknownUser { user: user.to_owned() }));
+        let failure =
+            Failure::from(ClientError::Refused(Refusal::UnknownUser { user: user.to_owned() }));
         return Err(failure.hint(format_args!(
-            "a key belongs to a user that was added; an administrator runs `dfs-cli users add {user}`"
+            "a key belongs to a user that was added; an administrator runs `dfs-cli users add \
+             {user}`"
         )));
     }
 
     client.users().add(user, None).await?;
     let hint = format!("finish with `dfs-cli users set {user} --buckets {FIRST_BUCKETS}`");
-    client.buckets().set_limit(user, FIRST_BUCKETS).await.map_err(|error| Failure::from(error).hint(hint))?;
+    client
+        .buckets()
+        .set_limit(user, FIRST_BUCKETS)
+        .await
+        .map_err(|error| Failure::from(error).hint(hint))?;
     note(format_args!(
-        "added the user {user}, who may own {FIRST_BUCKETS} buckets; an access key never has the rights of an administrator"
+        "added the user {user}, who may own {FIRST_BUCKETS} buckets; an access key never has the \
+         rights of an administrator"
     ));
 
     Ok(client.access_keys().create(None).await?)
@@ -222,10 +244,10 @@ async fn create_with_user(client: &Client, user: &str) -> Result<AccessKey, Fail
 fn settings(credentials: &Credentials, endpoint: &str) -> String {
     let exports = credentials.exports(endpoint);
     format!(
-        "# For aws, the AWS SDKs, rclone and restic:\n{exports}\n\
-         # For rclone, add this to its configuration file; then use dfs:BUCKET\n\
-         #   [dfs]\n#   type = s3\n#   provider = Other\n#   env_auth = true\n#   endpoint = {endpoint}\n#   region = {REGION}\n\n\
-         # For restic:\n#   restic --repo s3:{endpoint}/BUCKET init\n"
+        "# For aws, the AWS SDKs, rclone and restic:\n{exports}\n# For rclone, add this to its \
+         configuration file; then use dfs:BUCKET\n#   [dfs]\n#   type = s3\n#   provider = \
+         Other\n#   env_auth = true\n#   endpoint = {endpoint}\n#   region = {REGION}\n\n# For \
+         restic:\n#   restic --repo s3:{endpoint}/BUCKET init\n"
     )
 }
 

@@ -16,7 +16,10 @@ Examples:
   dfs-cli s3 presign photos/cat.jpg
   curl -T dog.jpg \"$(dfs-cli s3 presign photos/dog.jpg --put --expires 10min)\"
 
-With --endpoint or AWS_ENDPOINT_URL, it signs with the key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Otherwise it uses the gateway of a local cluster and the key of the user dev. The URL stops working when the key is revoked.";
+With --endpoint or AWS_ENDPOINT_URL, it signs with the key in AWS_ACCESS_KEY_ID and \
+                        AWS_SECRET_ACCESS_KEY. Otherwise it uses the gateway of a local cluster \
+                        and the key of the user dev. The URL stops working when the key is \
+                        revoked.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -45,14 +48,22 @@ impl PresignArgs {
         run(async |world| {
             let (endpoint, credentials) = self.gateway(&world)?;
             let request = Request::new(if self.put { "PUT" } else { "GET" }, &self.object);
-            let url = presign(request, &endpoint, &self.region, &credentials, world.wall_clock.now(), self.expires);
+            let url = presign(
+                request,
+                &endpoint,
+                &self.region,
+                &credentials,
+                world.wall_clock.now(),
+                self.expires,
+            );
             print(url + "\n")
         })
     }
 
     /// Returns the gateway's URL and the access key to sign with.
     ///
-    /// Either the user supplies both or the local cluster does, so another service's key is not used by accident.
+    /// Either the user supplies both or the local cluster does, so another service's key is not
+    /// used by accident.
     fn gateway(&self, world: &World) -> Result<(Endpoint, Credentials), Failure> {
         let endpoint = match &self.endpoint {
             None if !self.directory.has_option() => variable("AWS_ENDPOINT_URL")?,
@@ -61,15 +72,19 @@ impl PresignArgs {
 
         let Some(endpoint) = endpoint else {
             let s3 = self.directory.launcher(world).and_then(|launcher| launcher.s3());
-            let s3 =
-                s3.map_err(|failure| failure.hint("name a gateway with --endpoint; see `dfs-cli s3 presign --help`"))?;
+            let s3 = s3.map_err(|failure| {
+                failure.hint("name a gateway with --endpoint; see `dfs-cli s3 presign --help`")
+            })?;
             return Ok((s3.endpoint(), s3.credentials));
         };
 
         match (variable("AWS_ACCESS_KEY_ID")?, variable("AWS_SECRET_ACCESS_KEY")?) {
             (Some(id), Some(secret)) => Ok((endpoint, Credentials { id, secret })),
-            _ => Err(Failure::new(FailureKind::Usage, "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set")
-                .hint("`dfs-cli s3 key create` prints them")),
+            _ => Err(Failure::new(
+                FailureKind::Usage,
+                "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set",
+            )
+            .hint("`dfs-cli s3 key create` prints them")),
         }
     }
 }
@@ -78,5 +93,7 @@ impl PresignArgs {
 fn variable<T: FromStr<Err: Display>>(name: &str) -> Result<Option<T>, Failure> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
     let result = value.map(|value| value.to_string_lossy().parse()).transpose();
-    result.map_err(|error| Failure::new(FailureKind::Usage, format_args!("{name} is not valid: {error}")))
+    result.map_err(|error| {
+        Failure::new(FailureKind::Usage, format_args!("{name} is not valid: {error}"))
+    })
 }

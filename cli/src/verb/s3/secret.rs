@@ -1,4 +1,5 @@
-//! `s3 secret`: exports and imports the master secret, from which the access keys' secrets are derived.
+//! `s3 secret`: exports and imports the master secret, from which the access keys' secrets are
+//! derived.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::runtime::run_with_client;
@@ -21,13 +22,17 @@ Examples:
   dfs-cli s3 secret export s3.secret
   dfs-cli s3 secret import s3.secret
 
-Backups of the metadata do not contain this secret, so access keys stop working when one is restored. Export it once, and again after a recovery that did not get it back. Keep it apart from the backups: both together reveal all access keys. Only administrators can use these commands.";
+Backups of the metadata do not contain this secret, so access keys stop working when one is \
+                        restored. Export it once, and again after a recovery that did not get it \
+                        back. Keep it apart from the backups: both together reveal all access \
+                        keys. Only administrators can use these commands.";
 
 const IMPORT_EXAMPLES: &str = "\
 Example:
   dfs-cli s3 secret import s3.secret
 
-Run it right after `dfs-cli meta recover --from`. Access keys that were created between the recovery and the import stop working.";
+Run it right after `dfs-cli meta recover --from`. Access keys that were created between the \
+                               recovery and the import stop working.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -56,8 +61,8 @@ struct FileArgs {
 
 impl SecretArgs {
     pub fn run(self) -> Result<(), Failure> {
-        let (SecretVerb::Export(FileArgs { file, cluster }) | SecretVerb::Import(FileArgs { file, cluster })) =
-            &self.verb;
+        let (SecretVerb::Export(FileArgs { file, cluster })
+        | SecretVerb::Import(FileArgs { file, cluster })) = &self.verb;
 
         run_with_client(
             |world| cluster.client(world),
@@ -83,7 +88,10 @@ async fn export(client: &Client, path: &Path) -> Result<(), Failure> {
     }
 
     local_file::replace(path, encode(&secret).as_bytes(), 0o600)?;
-    note(format_args!("wrote the secret to {}; keep it apart from the backups of the metadata", path.display()));
+    note(format_args!(
+        "wrote the secret to {}; keep it apart from the backups of the metadata",
+        path.display()
+    ));
     Ok(())
 }
 
@@ -94,10 +102,11 @@ async fn import(world: &World, client: &Client, path: &Path) -> Result<(), Failu
     })?;
 
     client.access_keys().import_secret(secret).await.map_err(|error| match error {
-        ClientError::Refused(Refusal::NotFound) => {
-            Failure::new(FailureKind::Refused, "the access keys of this cluster were not made with this secret")
-                .hint("nothing was changed; check the file and --cluster")
-        }
+        ClientError::Refused(Refusal::NotFound) => Failure::new(
+            FailureKind::Refused,
+            "the access keys of this cluster were not made with this secret",
+        )
+        .hint("nothing was changed; check the file and --cluster"),
         _ => error.into(),
     })?;
 
@@ -121,6 +130,7 @@ pub(super) async fn read_secret(world: &World, path: &Path) -> Result<String, Fa
         }
     };
 
-    let text = blocking(world, read).await?.map_err(|cause| Failure::local_file("read", path, &cause))?;
+    let text =
+        blocking(world, read).await?.map_err(|cause| Failure::local_file("read", path, &cause))?;
     Ok(text.trim().to_owned())
 }

@@ -41,7 +41,12 @@ pub struct Position {
 impl Position {
     /// Returns text such as `3 of 7 files, 512 MiB of 1 GiB (50 %)`.
     pub fn plain(&self) -> String {
-        self.figures() + &self.bytes.scaled_to(100).map(|percent| format!(" ({percent} %)")).unwrap_or_default()
+        self.figures()
+            + &self
+                .bytes
+                .scaled_to(100)
+                .map(|percent| format!(" ({percent} %)"))
+                .unwrap_or_default()
     }
 
     /// Returns text such as `3 of 7 files, 512 MiB of 1 GiB`.
@@ -74,7 +79,8 @@ impl Position {
     /// A narrow terminal loses first the remaining time, then the bar, then the rate.
     pub fn with_bar(&self, title: &str, columns: usize) -> String {
         let mut figures = self.figures();
-        let mut free_columns = columns.saturating_sub(width(title).min(TITLE_COLUMNS_MIN) + 1 + figures.len());
+        let mut free_columns =
+            columns.saturating_sub(width(title).min(TITLE_COLUMNS_MIN) + 1 + figures.len());
         let mut reserve = |part_width: usize| {
             let fits = part_width <= free_columns;
             if fits {
@@ -97,13 +103,17 @@ impl Position {
 
         // Give the remaining columns to the title first.
         let title = shorten(title, TITLE_COLUMNS_MIN.saturating_add(free_columns));
-        let free_columns = free_columns.saturating_sub(width(&title).saturating_sub(TITLE_COLUMNS_MIN));
+        let free_columns =
+            free_columns.saturating_sub(width(&title).saturating_sub(TITLE_COLUMNS_MIN));
 
-        // Size the bar by the terminal's width. If it took all free columns, its length would change with the figures.
+        // Size the bar by the terminal's width. If it took all free columns, its length would
+        // change with the figures.
         let preferred_length = (columns / 8).clamp(BAR_COLUMNS_MIN, BAR_COLUMNS_MAX);
         let length = preferred_length.min(BAR_COLUMNS_MIN.saturating_add(free_columns));
         let bar = match self.bytes.scaled_to(length) {
-            Some(filled_columns) if has_bar => format!("[{:<length$}] ", "=".repeat(filled_columns)),
+            Some(filled_columns) if has_bar => {
+                format!("[{:<length$}] ", "=".repeat(filled_columns))
+            }
             _ => String::new(),
         };
 
@@ -116,7 +126,11 @@ mod tests {
     use super::*;
 
     fn half() -> Position {
-        Position { bytes: Share { done: 512 << 20, total: Some(1 << 30) }, files: None, bytes_per_second: 128 << 20 }
+        Position {
+            bytes: Share { done: 512 << 20, total: Some(1 << 30) },
+            files: None,
+            bytes_per_second: 128 << 20,
+        }
     }
 
     #[test]

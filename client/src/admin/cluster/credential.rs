@@ -13,12 +13,14 @@ use dfs_core::id::{KeyId, NodeId, NodeName};
 use dfs_core::refusal::Refusal;
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{
-    AdmissionWaits, AdmitKey, BucketRefusal, Credential, CredentialId, CredentialInfo, CredentialState, FileTarget,
-    Health, JoinRefusal, KeyHolder, ListCredentials, Maker, Revoked, SetKeyHost, ShowAdmission, SkipRevocationLists,
+    AdmissionWaits, AdmitKey, BucketRefusal, Credential, CredentialId, CredentialInfo,
+    CredentialState, FileTarget, Health, JoinRefusal, KeyHolder, ListCredentials, Maker, Revoked,
+    SetKeyHost, ShowAdmission, SkipRevocationLists,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of times that [`Admin::end_descendants`] lists the credentials to find newly created ones.
+/// Maximum number of times that [`Admin::end_descendants`] lists the credentials to find newly
+/// created ones.
 const ROUNDS_MAX: usize = 16;
 
 /// A [`Descent`] with the list of credentials, taken before the ancestor is revoked or removed.
@@ -45,8 +47,9 @@ impl PreparedDescent {
 impl Admin<'_> {
     /// Lists all credentials. A leader of release 0.1.0 lists only the keys that it has certified.
     pub async fn credentials(self) -> Result<Vec<CredentialInfo>, ClientError> {
-        let next_request =
-            |all: &[CredentialInfo]| ListCredentials { after: all.last().map(|last| last.credential.id()) };
+        let next_request = |all: &[CredentialInfo]| ListCredentials {
+            after: all.last().map(|last| last.credential.id()),
+        };
         match all_pages(self.0, Subject::Cluster, next_request).await {
             Err(ClientError::Refused(Refusal::UnknownMethod)) => self.certified_keys().await,
             result => result,
@@ -58,7 +61,8 @@ impl Admin<'_> {
         let revocations = self.revocations().await?;
         let describe = |(key, holder): (KeyId, KeyHolder)| {
             let is_revoked = revocations.contains(&Revoked::Key(key))
-                || (holder.host.is_none() && revocations.contains(&Revoked::User(holder.name.clone())));
+                || (holder.host.is_none()
+                    && revocations.contains(&Revoked::User(holder.name.clone())));
             let state = if is_revoked { CredentialState::Revoked } else { CredentialState::Valid };
 
             let host = holder.host.clone();
@@ -77,7 +81,12 @@ impl Admin<'_> {
         ancestor: Ancestor,
         made_since: Option<WallTime>,
     ) -> Result<PreparedDescent, ClientError> {
-        let credentials = self.credentials().await?.into_iter().map(|info| (info.credential.id(), info)).collect();
+        let credentials = self
+            .credentials()
+            .await?
+            .into_iter()
+            .map(|info| (info.credential.id(), info))
+            .collect();
 
         let nodes = self.nodes().await?;
         let mut running = BTreeSet::new();
@@ -95,7 +104,10 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// [`Refusal::Overloaded`] if new descendants keep appearing.
-    pub async fn end_descendants(self, mut prepared: PreparedDescent) -> Result<Vec<Descendant>, ClientError> {
+    pub async fn end_descendants(
+        self,
+        mut prepared: PreparedDescent,
+    ) -> Result<Vec<Descendant>, ClientError> {
         // Records whether each attempted revocation succeeded.
         let mut outcomes = BTreeMap::new();
 
@@ -109,7 +121,8 @@ impl Admin<'_> {
             let mut is_done = true;
             for Descendant { info, fate } in &mut descendants {
                 let id = info.credential.id();
-                let needs_request = *fate == Fate::EndsByTime || (fate.ends() && info.credential.held_key().is_none());
+                let needs_request = *fate == Fate::EndsByTime
+                    || (fate.ends() && info.credential.held_key().is_none());
                 if needs_request && !outcomes.contains_key(&id) {
                     outcomes.insert(id.clone(), self.revoke_credential(&info.credential).await?);
                     is_done = false;
@@ -136,11 +149,16 @@ impl Admin<'_> {
             | Credential::NodeKey(key, _)
             | Credential::HostKey(key, _)
             | Credential::Issuer { key, .. } => self.revoke_key(*key).await.map(drop),
-            Credential::Invitation(info) => Joining(self.0).revoke_invitation(info.key).await.map(drop),
+            Credential::Invitation(info) => {
+                Joining(self.0).revoke_invitation(info.key).await.map(drop)
+            }
             Credential::AccessKey(info) => AccessKeys(self.0).revoke(&info.id).await.map(drop),
             Credential::Grant(grant) => {
                 let directory = FileTarget::Inode(grant.directory);
-                Grants(self.0).revoke(directory, grant.principal.clone(), grant.rights).await.map(drop)
+                Grants(self.0)
+                    .revoke(directory, grant.principal.clone(), grant.rights)
+                    .await
+                    .map(drop)
             }
         };
 
@@ -148,7 +166,8 @@ impl Admin<'_> {
             // An access key or invitation that no longer exists counts as revoked.
             Ok(())
             | Err(ClientError::Refused(
-                Refusal::Bucket(BucketRefusal::NoSuchAccessKey) | Refusal::Join(JoinRefusal::UnknownInvitation),
+                Refusal::Bucket(BucketRefusal::NoSuchAccessKey)
+                | Refusal::Join(JoinRefusal::UnknownInvitation),
             )) => Ok(true),
             Err(ClientError::NotFound { .. }) => Ok(false),
             Err(error) => Err(error),
@@ -165,13 +184,20 @@ impl Admin<'_> {
 
     /// Makes the cluster accept an unknown key.
     ///
-    /// `holder` is required unless the key is waiting for admission. Returns false if the cluster already accepts the key. Before format level 2, it accepts every key.
+    /// `holder` is required unless the key is waiting for admission. Returns false if the cluster
+    /// already accepts the key. Before format level 2, it accepts every key.
     ///
     /// # Errors
     /// The key is revoked, or `holder` is required but missing.
-    pub async fn admit_key(self, key: KeyId, holder: Option<KeyHolder>) -> Result<bool, ClientError> {
+    pub async fn admit_key(
+        self,
+        key: KeyId,
+        holder: Option<KeyHolder>,
+    ) -> Result<bool, ClientError> {
         match self.0.ask_once(&AdmitKey { key, holder }, Subject::Cluster).await {
-            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => Ok(false),
+            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => {
+                Ok(false)
+            }
             result => result,
         }
     }
@@ -188,7 +214,9 @@ impl Admin<'_> {
     /// Any user can do this, once. Does nothing before format level 2.
     pub async fn set_key_host(self, host: &str) -> Result<(), ClientError> {
         match self.0.leader.ask(&SetKeyHost { host: host.to_owned() }, Subject::Cluster).await {
-            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => Ok(()),
+            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => {
+                Ok(())
+            }
             result => result,
         }
     }

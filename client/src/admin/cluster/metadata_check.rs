@@ -1,6 +1,7 @@
 //! Checks a cluster without reading any file contents.
 //!
-//! The check finds the files and other references that lack live replicas, and recomputes the usage of each directory.
+//! The check finds the files and other references that lack live replicas, and recomputes the usage
+//! of each directory.
 
 use super::Admin;
 use crate::files::error::ClientError;
@@ -34,7 +35,10 @@ impl Admin<'_> {
     /// Checks the metadata of the whole cluster.
     ///
     /// With `only_unavailable`, the lists contain only references that cannot be read now.
-    pub async fn check_metadata(self, only_unavailable: bool) -> Result<MetadataCheck, ClientError> {
+    pub async fn check_metadata(
+        self,
+        only_unavailable: bool,
+    ) -> Result<MetadataCheck, ClientError> {
         let mut files = ReferencesAtRisk::new();
         let mut others = ReferencesAtRisk::new();
         let add = |file: FileAtRisk, is_counted: bool| {
@@ -46,7 +50,8 @@ impl Admin<'_> {
             }
         };
 
-        // List the unchecked nodes before counting, so that a node that finishes its check during the count is still named.
+        // List the unchecked nodes before counting, so that a node that finishes its check during
+        // the count is still named.
         let unchecked_nodes = unchecked_nodes(&self.nodes().await?.storage);
         let totals = self.count_all_copies(None, add).await?;
 

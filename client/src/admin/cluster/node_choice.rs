@@ -1,4 +1,5 @@
-//! Finds the nodes that an operator names: `storage-3`, a disk such as `h4:/mnt/disk1`, a host or a zone.
+//! Finds the nodes that an operator names: `storage-3`, a disk such as `h4:/mnt/disk1`, a host or a
+//! zone.
 
 use super::Admin;
 use crate::files::error::ClientError;
@@ -92,12 +93,19 @@ impl Admin<'_> {
         host: Option<&str>,
         zone: Option<&str>,
     ) -> Result<Vec<StorageNodeInfo>, NodeLookupError> {
-        let matches = |filter: Option<&str>, name: &String| filter.is_none_or(|filter| filter == name);
+        let matches =
+            |filter: Option<&str>, name: &String| filter.is_none_or(|filter| filter == name);
         let mut nodes = self.nodes().await?.storage;
-        nodes.retain(|info| matches(host, &info.location.host) && matches(zone, &info.location.zone));
+        nodes.retain(|info| {
+            matches(host, &info.location.host) && matches(zone, &info.location.zone)
+        });
 
         if nodes.is_empty() {
-            return Err(if host.is_some() { NodeLookupError::EmptyHost } else { NodeLookupError::EmptyZone });
+            return Err(if host.is_some() {
+                NodeLookupError::EmptyHost
+            } else {
+                NodeLookupError::EmptyZone
+            });
         }
         Ok(nodes)
     }
@@ -105,6 +113,9 @@ impl Admin<'_> {
     /// Returns the leader's view of a storage node, or fails if no node has this name.
     pub async fn storage_node(self, node: NodeName) -> Result<StorageNodeInfo, NodeLookupError> {
         let nodes = self.nodes().await?.storage;
-        nodes.into_iter().find(|info| info.address.node == node.id).ok_or(NodeLookupError::NoSuchNode(node))
+        nodes
+            .into_iter()
+            .find(|info| info.address.node == node.id)
+            .ok_or(NodeLookupError::NoSuchNode(node))
     }
 }

@@ -39,16 +39,24 @@ impl Leaderless {
 impl Admin<'_> {
     /// Requests the report of one node, without retries.
     pub async fn node_report(self, name: NodeName, address: SocketAddr) -> NodeReport {
-        let description = self.describe_node(address, name.role).await.map_err(|error| error.to_string());
+        let description =
+            self.describe_node(address, name.role).await.map_err(|error| error.to_string());
         NodeReport { name, address, description }
     }
 
     /// Requests the reports of all nodes, and returns the metadata nodes' reports first.
     pub async fn node_reports(self, nodes: &ClusterNodes) -> Vec<NodeReport> {
-        let metadata = nodes.metadata.iter().map(|node| (NodeName::metadata(node.address.node), node.address.address));
-        let storage = nodes.storage.iter().map(|node| (NodeName::storage(node.address.node), node.address.address));
+        let metadata = nodes
+            .metadata
+            .iter()
+            .map(|node| (NodeName::metadata(node.address.node), node.address.address));
+        let storage = nodes
+            .storage
+            .iter()
+            .map(|node| (NodeName::storage(node.address.node), node.address.address));
 
-        let requests = metadata.chain(storage).map(|(name, address)| self.node_report(name, address));
+        let requests =
+            metadata.chain(storage).map(|(name, address)| self.node_report(name, address));
         futures_util::stream::iter(requests).buffered(REQUESTS_MAX).collect().await
     }
 

@@ -73,7 +73,11 @@ impl Admin<'_> {
     /// Checks that a node may be removed, and returns the chunks that would be lost, if any.
     ///
     /// The node must be dead or drained. Losing chunks is an error unless `force` is true.
-    pub async fn check_removal(self, node: NodeName, force: bool) -> Result<Option<LastCopies>, PrecautionError> {
+    pub async fn check_removal(
+        self,
+        node: NodeName,
+        force: bool,
+    ) -> Result<Option<LastCopies>, PrecautionError> {
         let mut example = None;
         let remember_example = |file: FileAtRisk| {
             if file.totals.unavailable > 0 {
@@ -118,11 +122,13 @@ impl Admin<'_> {
 
     /// Checks that every node could renew its certificate after an issuer rotation.
     ///
-    /// The cluster must know the node's key. It may not if it was recovered from a backup that is older than the node.
+    /// The cluster must know the node's key. It may not if it was recovered from a backup that is
+    /// older than the node.
     pub async fn check_renewable(self) -> Result<(), PrecautionError> {
         let nodes = self.nodes().await?;
         let holders = Joining(self.0).holders().await?;
-        let certified_nodes: BTreeSet<NodeName> = holders.iter().filter_map(|(_, holder)| holder.node()).collect();
+        let certified_nodes: BTreeSet<NodeName> =
+            holders.iter().filter_map(|(_, holder)| holder.node()).collect();
 
         let members = nodes.metadata.iter().map(|info| NodeName::metadata(info.address.node));
         let storage = nodes.storage.iter().map(|info| NodeName::storage(info.address.node));

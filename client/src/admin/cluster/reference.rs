@@ -7,7 +7,9 @@ use crate::files::error::{ClientError, Subject};
 use dfs_core::id::BlobNumber;
 use dfs_core::refusal::Refusal;
 use dfs_core::repair::GroupId;
-use dfs_core::wire::metadata::{BlobReference, FileAtRisk, FindReferences, GiveUp, ReferenceAtRisk, ReferenceFate};
+use dfs_core::wire::metadata::{
+    BlobReference, FileAtRisk, FindReferences, GiveUp, ReferenceAtRisk, ReferenceFate,
+};
 use std::collections::BTreeMap;
 
 /// A reference with chunks that have no live replica.
@@ -32,9 +34,11 @@ impl Admin<'_> {
 
     /// Returns up to `limit` references that have a chunk without a live replica.
     ///
-    /// Skips references that are already abandoned or that `is_wanted` rejects. If several references share a blob, only the most important ones are found.
+    /// Skips references that are already abandoned or that `is_wanted` rejects. If several
+    /// references share a blob, only the most important ones are found.
     ///
-    /// Returns `None` if chunks are lost, but the cluster is at format level 1 and cannot identify their references.
+    /// Returns `None` if chunks are lost, but the cluster is at format level 1 and cannot identify
+    /// their references.
     pub async fn lost_references(
         self,
         limit: usize,
@@ -45,10 +49,15 @@ impl Admin<'_> {
 
         let add = |FileAtRisk { found, totals, .. }, _| match found.0 {
             None => are_all_identified &= totals.unavailable == 0,
-            Some(ReferenceAtRisk { reference, lost: Some(group), is_given_up: false }) if is_wanted(&reference) => {
+            Some(ReferenceAtRisk { reference, lost: Some(group), is_given_up: false })
+                if is_wanted(&reference) =>
+            {
                 if references.len() < limit || references.contains_key(&reference) {
-                    let entry =
-                        references.entry(reference.clone()).or_insert(LostReference { reference, chunks: 0, group });
+                    let entry = references.entry(reference.clone()).or_insert(LostReference {
+                        reference,
+                        chunks: 0,
+                        group,
+                    });
                     entry.chunks += totals.unavailable;
                 }
             }
@@ -63,7 +72,11 @@ impl Admin<'_> {
     ///
     /// Returns `None` if the reference no longer exists.
     pub async fn give_up(self, lost: &LostReference) -> Result<Option<ReferenceFate>, ClientError> {
-        match self.0.ask_once(&GiveUp { reference: lost.reference.id, lost: lost.group }, Subject::Cluster).await {
+        match self
+            .0
+            .ask_once(&GiveUp { reference: lost.reference.id, lost: lost.group }, Subject::Cluster)
+            .await
+        {
             Err(ClientError::Refused(Refusal::NotFound)) => Ok(None),
             fate => fate.map(Some),
         }

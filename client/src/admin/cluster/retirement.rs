@@ -41,7 +41,8 @@ pub struct DrainProgress {
     pub staying: usize,
     /// True if the drain must wait for the node's next heartbeat, or for its death.
     ///
-    /// The node may have chunks of open uploads that it has not reported yet. Or it is suspect and has the only replicas of abandoned references, which are lost only if it is dead.
+    /// The node may have chunks of open uploads that it has not reported yet. Or it is suspect and
+    /// has the only replicas of abandoned references, which are lost only if it is dead.
     pub awaits_heartbeat: bool,
 }
 
@@ -72,21 +73,32 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// The refusal that the last of them would get.
-    pub async fn check_retirement(self, nodes: &[NodeId], mode: NodeMode) -> Result<(), ClientError> {
+    pub async fn check_retirement(
+        self,
+        nodes: &[NodeId],
+        mode: NodeMode,
+    ) -> Result<(), ClientError> {
         let storage = self.nodes().await?.storage;
         let settings = self.settings().await?;
 
-        let (leaving_nodes, remaining_nodes): (Vec<_>, Vec<_>) =
-            storage.iter().filter(|info| info.mode.stays()).partition(|info| nodes.contains(&info.address.node));
+        let (leaving_nodes, remaining_nodes): (Vec<_>, Vec<_>) = storage
+            .iter()
+            .filter(|info| info.mode.stays())
+            .partition(|info| nodes.contains(&info.address.node));
         if leaving_nodes.is_empty() {
             return Ok(());
         }
 
-        let domains =
-            |nodes: Vec<&StorageNodeInfo>| nodes.iter().map(|info| info.location.domains()).collect::<Vec<_>>();
-        let quorum =
-            WriteQuorum::new(settings.replication, Topology::of(&domains(storage.iter().collect())), &settings);
-        check_left(settings.replication, quorum, &domains(remaining_nodes), mode).map_err(ClientError::Refused)
+        let domains = |nodes: Vec<&StorageNodeInfo>| {
+            nodes.iter().map(|info| info.location.domains()).collect::<Vec<_>>()
+        };
+        let quorum = WriteQuorum::new(
+            settings.replication,
+            Topology::of(&domains(storage.iter().collect())),
+            &settings,
+        );
+        check_left(settings.replication, quorum, &domains(remaining_nodes), mode)
+            .map_err(ClientError::Refused)
     }
 
     /// Checks that the cluster's stripes, if any, fit on the storage nodes other than `nodes`.
@@ -102,8 +114,8 @@ impl Admin<'_> {
             .filter(|info| info.mode.stays() && !nodes.contains(&info.address.node))
             .map(|info| info.location.domains())
             .collect();
-        let shards_max =
-            SpreadLimit::of(remaining_domains.iter().copied()).shards_on(remaining_domains.iter().copied());
+        let shards_max = SpreadLimit::of(remaining_domains.iter().copied())
+            .shards_on(remaining_domains.iter().copied());
 
         if shards_max < SHARDS
             && let Some(shortage) = SpreadShortage::of(&remaining_domains)
@@ -126,7 +138,11 @@ impl Admin<'_> {
         let replication = self.settings().await?.replication;
 
         let space_of = |info: &StorageNodeInfo| {
-            Some(NodeSpace { node: info.address.node, domains: info.location.domains(), load: info.load? })
+            Some(NodeSpace {
+                node: info.address.node,
+                domains: info.location.domains(),
+                load: info.load?,
+            })
         };
         let spaces = storage
             .iter()
@@ -145,7 +161,11 @@ impl Admin<'_> {
     ///
     /// # Errors
     /// The node does not exist.
-    pub async fn drain_progress(self, node: NodeId, began: Instant) -> Result<DrainProgress, ClientError> {
+    pub async fn drain_progress(
+        self,
+        node: NodeId,
+        began: Instant,
+    ) -> Result<DrainProgress, ClientError> {
         let has_uploads = self.status().await?.open_uploads > 0;
         let draining_for = began.elapsed();
         let nodes = self.nodes().await?.storage;
@@ -153,7 +173,8 @@ impl Admin<'_> {
         let remaining_nodes = nodes.iter().filter(|info| info.mode.stays()).count();
 
         // The leader learns about the node's chunks of open uploads from its next heartbeat.
-        let has_reported = info.silent_ms.is_some_and(|silent_ms| Duration::from_millis(silent_ms) < draining_for);
+        let has_reported =
+            info.silent_ms.is_some_and(|silent_ms| Duration::from_millis(silent_ms) < draining_for);
         let may_have_unreported_chunks =
             has_uploads && !has_reported && matches!(info.health, Health::Alive | Health::Unknown);
 
@@ -173,15 +194,24 @@ impl Admin<'_> {
         let totals = self.count_all_copies(Some(node), collect_examples).await?;
 
         // The drain may leave the chunks of abandoned references behind only if the node is dead.
-        let is_suspect = skips_chunks && find(&self.nodes().await?.storage, node)?.health != Health::Dead;
+        let is_suspect =
+            skips_chunks && find(&self.nodes().await?.storage, node)?.health != Health::Dead;
         let awaits_heartbeat = may_have_unreported_chunks || is_suspect;
 
-        Ok(DrainProgress { node: info, left: totals, files, oversized, staying: remaining_nodes, awaits_heartbeat })
+        Ok(DrainProgress {
+            node: info,
+            left: totals,
+            files,
+            oversized,
+            staying: remaining_nodes,
+            awaits_heartbeat,
+        })
     }
 
     /// Puts a storage node into maintenance for `time`, if that is safe.
     ///
-    /// Unlike [`Admin::set_node_mode`], this checks that chunks and writes stay available without the node.
+    /// Unlike [`Admin::set_node_mode`], this checks that chunks and writes stay available without
+    /// the node.
     ///
     /// # Errors
     /// [`ClientError::NodeIndispensable`], or the node does not exist.
@@ -193,10 +223,12 @@ impl Admin<'_> {
         let until = self.status().await?.cluster_time.plus(time);
         self.set_node_mode(node, NodeMode::Maintenance { until }).await?;
 
-        // Check again if another node's mode changed meanwhile. If two operators do this at once, at least one now sees the other's node.
+        // Check again if another node's mode changed meanwhile. If two operators do this at once,
+        // at least one now sees the other's node.
         let is_unchanged = |info: &StorageNodeInfo| {
             info.address.node == node
-                || find(&old_nodes, info.address.node).is_ok_and(|old_info| old_info.mode == info.mode)
+                || find(&old_nodes, info.address.node)
+                    .is_ok_and(|old_info| old_info.mode == info.mode)
         };
         if self.nodes().await?.storage.iter().all(is_unchanged) {
             return Ok(());
@@ -229,11 +261,17 @@ impl Admin<'_> {
 
     /// Returns the metadata nodes that go offline together with `host` or with `storage`.
     ///
-    /// A metadata node goes offline with `storage` if that list includes all storage nodes of its host.
-    pub async fn members_beside(self, host: Option<&str>, storage: &[NodeId]) -> Result<BTreeSet<NodeId>, ClientError> {
+    /// A metadata node goes offline with `storage` if that list includes all storage nodes of its
+    /// host.
+    pub async fn members_beside(
+        self,
+        host: Option<&str>,
+        storage: &[NodeId],
+    ) -> Result<BTreeSet<NodeId>, ClientError> {
         let nodes = self.nodes().await?;
-        let mut members =
-            members_on_hosts(&nodes.metadata, &nodes.storage, host, |node| storage.contains(&node.address.node));
+        let mut members = members_on_hosts(&nodes.metadata, &nodes.storage, host, |node| {
+            storage.contains(&node.address.node)
+        });
 
         // Search the key holders too: a host without storage nodes is named only there.
         if host.is_some() {
@@ -260,7 +298,8 @@ impl Admin<'_> {
     /// If one of them is refused, the changes to the others are undone.
     ///
     /// # Errors
-    /// [`ClientError::NodeIndispensable`] if chunks, writes or the majority would be unavailable, or a node does not exist.
+    /// [`ClientError::NodeIndispensable`] if chunks, writes or the majority would be unavailable,
+    /// or a node does not exist.
     pub async fn begin_joint_maintenance(
         self,
         storage: &[NodeId],
@@ -270,7 +309,8 @@ impl Admin<'_> {
         let until = self.status().await?.cluster_time.plus(time);
         let old_nodes = self.nodes().await?.storage;
         let mut changed_nodes = Vec::new();
-        let excused_before = if members.is_empty() { Vec::new() } else { self.excuse_members([], until).await? };
+        let excused_before =
+            if members.is_empty() { Vec::new() } else { self.excuse_members([], until).await? };
         self.check_members(members, &excused_before).await?;
 
         let begin = async {
@@ -281,8 +321,10 @@ impl Admin<'_> {
             if members.is_empty() {
                 return Ok(());
             }
-            // Check again after recording: if two operators do this at once, at least one now sees the other's host.
-            self.check_members(members, &self.excuse_members(members.iter().copied(), until).await?).await
+            // Check again after recording: if two operators do this at once, at least one now sees
+            // the other's host.
+            self.check_members(members, &self.excuse_members(members.iter().copied(), until).await?)
+                .await
         };
         let outcome = begin.await;
 
@@ -316,7 +358,11 @@ impl Admin<'_> {
     /// Puts a host's gateways into maintenance for `time`, and returns their names.
     ///
     /// A `time` of zero ends the maintenance.
-    pub async fn excuse_gateways(self, host: &str, time: Duration) -> Result<Vec<NodeName>, ClientError> {
+    pub async fn excuse_gateways(
+        self,
+        host: &str,
+        time: Duration,
+    ) -> Result<Vec<NodeName>, ClientError> {
         let status = self.status().await?;
         let gateways: Vec<_> = status
             .gateways
@@ -326,22 +372,33 @@ impl Admin<'_> {
             .collect();
 
         if !gateways.is_empty() {
-            let until = if time.is_zero() { MAINTENANCE_ENDED } else { status.cluster_time.plus(time) };
+            let until =
+                if time.is_zero() { MAINTENANCE_ENDED } else { status.cluster_time.plus(time) };
             self.excuse(gateways.clone(), until).await?;
         }
         Ok(gateways)
     }
 
     /// Records a maintenance of metadata nodes or gateways. Does nothing before format level 2.
-    async fn excuse(self, nodes: Vec<NodeName>, until: ClusterTime) -> Result<Vec<NodeId>, ClientError> {
+    async fn excuse(
+        self,
+        nodes: Vec<NodeName>,
+        until: ClusterTime,
+    ) -> Result<Vec<NodeId>, ClientError> {
         match self.0.leader.ask(&ExcuseMembers { nodes, until }, Subject::Cluster).await {
-            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => Ok(Vec::new()),
+            Err(ClientError::Refused(Refusal::UnknownMethod | Refusal::LevelTooLow { .. })) => {
+                Ok(Vec::new())
+            }
             result => result,
         }
     }
 
     /// Checks that the `leaving` metadata nodes can go offline in addition to the `excused` ones.
-    async fn check_members(self, leaving: &BTreeSet<NodeId>, excused: &[NodeId]) -> Result<(), ClientError> {
+    async fn check_members(
+        self,
+        leaving: &BTreeSet<NodeId>,
+        excused: &[NodeId],
+    ) -> Result<(), ClientError> {
         if leaving.is_empty() {
             return Ok(());
         }
@@ -355,7 +412,9 @@ impl Admin<'_> {
         }
 
         match find_member_risk(leaving, excused, &nodes.metadata, &nodes.storage, &full_members) {
-            Some((node, risk)) => Err(ClientError::NodeIndispensable { node: NodeName::metadata(node), risk }),
+            Some((node, risk)) => {
+                Err(ClientError::NodeIndispensable { node: NodeName::metadata(node), risk })
+            }
             None => Ok(()),
         }
     }
@@ -371,7 +430,9 @@ impl Admin<'_> {
             let nodes = self.nodes().await?;
 
             let is_decided = |member: &MetadataNodeInfo| {
-                member.leads || !member.responds() || member.silent_ms < Some(whole_milliseconds(elapsed))
+                member.leads
+                    || !member.responds()
+                    || member.silent_ms < Some(whole_milliseconds(elapsed))
             };
             if nodes.metadata.iter().all(is_decided) {
                 return Ok(nodes);
@@ -383,7 +444,9 @@ impl Admin<'_> {
     async fn check_maintenance(self, node: NodeId) -> Result<(), ClientError> {
         let totals = self.count_copies(Some(node), drop).await?;
         match find_risk(node, &self.nodes().await?.storage, totals, &self.settings().await?) {
-            Some(risk) => Err(ClientError::NodeIndispensable { node: NodeName::storage(node), risk }),
+            Some(risk) => {
+                Err(ClientError::NodeIndispensable { node: NodeName::storage(node), risk })
+            }
             None => Ok(()),
         }
     }
@@ -391,12 +454,16 @@ impl Admin<'_> {
 
 /// Adds a reference to a list of examples, unless the list already has it or is full.
 fn add_example(examples: &mut Vec<FileAtRisk>, file: &FileAtRisk) {
-    let is_listed = examples.iter().any(|example| example.kind == file.kind && example.name == file.name);
+    let is_listed =
+        examples.iter().any(|example| example.kind == file.kind && example.name == file.name);
     if !is_listed && examples.len() < DRAIN_FILES_NAMED_MAX {
         examples.push(file.clone());
     }
 }
 
 fn find(nodes: &[StorageNodeInfo], node: NodeId) -> Result<&StorageNodeInfo, ClientError> {
-    nodes.iter().find(|info| info.address.node == node).ok_or(ClientError::Refused(Refusal::UnknownNode))
+    nodes
+        .iter()
+        .find(|info| info.address.node == node)
+        .ok_or(ClientError::Refused(Refusal::UnknownNode))
 }

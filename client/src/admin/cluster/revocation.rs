@@ -21,7 +21,11 @@ impl Admin<'_> {
     pub async fn revocations(self) -> Result<Vec<Revoked>, ClientError> {
         let mut entries = Vec::new();
         loop {
-            let page = self.0.leader.ask(&ListRevocations { first: entries.len() as u64 }, Subject::Cluster).await?;
+            let page = self
+                .0
+                .leader
+                .ask(&ListRevocations { first: entries.len() as u64 }, Subject::Cluster)
+                .await?;
             let is_last = page.len() < REVOCATIONS_PAGE_MAX;
             entries.extend(page);
             if is_last {

@@ -19,7 +19,8 @@ pub struct UpgradeStatus {
     pub level: FormatLevel,
     /// All nodes that are not removed, with their builds. Metadata nodes come first.
     ///
-    /// A storage node shows the build that it last started with. A metadata node that does not respond shows none.
+    /// A storage node shows the build that it last started with. A metadata node that does not
+    /// respond shows none.
     pub nodes: Vec<(NodeName, Option<Build>)>,
 }
 
@@ -27,7 +28,8 @@ impl UpgradeStatus {
     /// Returns the level that the newest build supports, if the cluster does not have it yet.
     #[must_use]
     pub fn next_level(&self) -> Option<FormatLevel> {
-        let levels = self.nodes.iter().filter_map(|(_, build)| build.map(|build| build.levels.newest));
+        let levels =
+            self.nodes.iter().filter_map(|(_, build)| build.map(|build| build.levels.newest));
         levels.max().filter(|next| *next > self.level)
     }
 
@@ -51,7 +53,8 @@ impl Admin<'_> {
         let members = self.describe_members(&nodes.metadata).await;
 
         let metadata = nodes.metadata.iter().map(|member| member.address.node);
-        let metadata = metadata.map(|node| (NodeName::metadata(node), members.get(&node).map(|member| member.build)));
+        let metadata = metadata
+            .map(|node| (NodeName::metadata(node), members.get(&node).map(|member| member.build)));
         let storage = nodes.storage.iter().filter(|node| node.mode != NodeMode::Removed);
         let storage = storage.map(|node| (NodeName::storage(node.address.node), Some(node.build)));
 
@@ -69,7 +72,8 @@ impl Admin<'_> {
 
     /// Raises the cluster's format level.
     ///
-    /// Builds that do not support the level can never run in the cluster again. Returns false if the cluster already has this level or a higher one.
+    /// Builds that do not support the level can never run in the cluster again. Returns false if
+    /// the cluster already has this level or a higher one.
     ///
     /// # Errors
     /// A node that is not removed lacks support for the level, or a metadata node does not respond.

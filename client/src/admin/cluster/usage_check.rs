@@ -17,7 +17,8 @@ impl Admin<'_> {
             return Ok(suspects);
         }
 
-        // Report only directories that also fail a second pass. Concurrent writes that cancel each other out can make a large directory look wrong once.
+        // Report only directories that also fail a second pass. Concurrent writes that cancel each
+        // other out can make a large directory look wrong once.
         let second_pass = self.find_wrong_sums().await?;
         Ok(suspects.intersection(&second_pass).copied().collect())
     }

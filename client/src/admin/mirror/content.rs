@@ -1,8 +1,10 @@
 //! Copies the bytes and the attributes of one file, and gives it its name.
 //!
-//! Only the ranges whose extents differ between the base and the goal are sent. The attributes are written last, so matching attributes tell a resumed run that the file is complete.
+//! Only the ranges whose extents differ between the base and the goal are sent. The attributes are
+//! written last, so matching attributes tell a resumed run that the file is complete.
 //!
-//! A new file that needs several commits or has hard links is built in the work directory, and then linked into place.
+//! A new file that needs several commits or has hard links is built in the work directory, and then
+//! linked into place.
 
 use super::MirrorError;
 use super::equality::FilePair;
@@ -20,8 +22,8 @@ use dfs_core::mirror::{changed_ranges, cut_ranges};
 use dfs_core::range::FileSpan;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes, FileInfo, FilePath, FileTarget, GroupPage,
-    SetMirroredFacts, TracedInode, UploadTarget,
+    Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes, FileInfo, FilePath,
+    FileTarget, GroupPage, SetMirroredFacts, TracedInode, UploadTarget,
 };
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -85,7 +87,11 @@ impl Walk<'_> {
     /// Tries to reuse a file from before the round as the copy of `goal`.
     ///
     /// Returns false if the files differ in type or contents, or if either has hard links.
-    pub(super) async fn adopt(&self, live_file: &FileInfo, goal: GoalFile<'_>) -> Result<bool, MirrorError> {
+    pub(super) async fn adopt(
+        &self,
+        live_file: &FileInfo,
+        goal: GoalFile<'_>,
+    ) -> Result<bool, MirrorError> {
         let may_be_equal = live_file.links == goal.info.links
             && live_file.size == goal.info.size
             && live_file.attributes.file_type == goal.info.attributes.file_type;
@@ -105,12 +111,18 @@ impl Walk<'_> {
     }
 
     /// Updates the copy of a known file in place, so that all its hard links see the change.
-    async fn update_file(&self, goal: GoalFile<'_>, known_file: &KnownFile) -> Result<InodeId, MirrorError> {
-        let live_file = self.target.stat(FileTarget::Inode(known_file.copy.inode.original())).await?;
+    async fn update_file(
+        &self,
+        goal: GoalFile<'_>,
+        known_file: &KnownFile,
+    ) -> Result<InodeId, MirrorError> {
+        let live_file =
+            self.target.stat(FileTarget::Inode(known_file.copy.inode.original())).await?;
         let has_new_bytes = goal.trace.and_then(|trace| trace.commit) != known_file.commit;
         let has_new_mtime = goal.info.attributes.modified != known_file.copy.attributes.modified;
 
-        // Equal attributes normally prove that the copy is up to date. They prove nothing if a program wrote to the file and then restored its mtime.
+        // Equal attributes normally prove that the copy is up to date. They prove nothing if a
+        // program wrote to the file and then restored its mtime.
         let has_hidden_change = has_new_bytes && !has_new_mtime;
         if !has_hidden_change && has_equal_attributes(&live_file, goal.info) {
             return Ok(live_file.inode);
@@ -124,10 +136,15 @@ impl Walk<'_> {
     }
 
     /// Copies a new file, or finishes the copy that an earlier run began.
-    async fn create_file(&self, path: &FilePath, goal: GoalFile<'_>) -> Result<CopiedFile, MirrorError> {
+    async fn create_file(
+        &self,
+        path: &FilePath,
+        goal: GoalFile<'_>,
+    ) -> Result<CopiedFile, MirrorError> {
         let first_piece = self.next_piece(goal.info, None, 0).await?;
 
-        // A file with one piece and one name goes directly to `path`. Other files start in the work directory, where a later run or another hard link can find them.
+        // A file with one piece and one name goes directly to `path`. Other files start in the work
+        // directory, where a later run or another hard link can find them.
         let is_direct = goal.info.links == 1 && first_piece.end == goal.info.size;
         let work_name = format!("new-{}", goal.info.inode.0);
         let earlier_copy = if is_direct { None } else { self.find_work_file(&work_name).await? };
@@ -135,13 +152,19 @@ impl Walk<'_> {
         let file = match earlier_copy {
             Some(file) => file,
             None => {
-                let path = if is_direct { path.clone() } else { self.make_work_path(work_name).await? };
+                let path =
+                    if is_direct { path.clone() } else { self.make_work_path(work_name).await? };
 
                 // Flip one bit of the mtime, so that the file does not look complete yet.
                 let modified = FileTime(goal.info.attributes.modified.0 ^ 1);
-                let target = CommitTarget::Path(path, FileAttributes { modified, ..goal.info.attributes }.into());
-                let commit =
-                    Commit { ranges: first_piece.ranges, ..Commit::whole(target, Expect::Absent, goal.info.size) };
+                let target = CommitTarget::Path(
+                    path,
+                    FileAttributes { modified, ..goal.info.attributes }.into(),
+                );
+                let commit = Commit {
+                    ranges: first_piece.ranges,
+                    ..Commit::whole(target, Expect::Absent, goal.info.size)
+                };
                 self.commit(goal.info, commit).await?
             }
         };
@@ -158,7 +181,8 @@ impl Walk<'_> {
 
     /// Copies the changed ranges from offset `start` on into `copy`, and sets its size.
     ///
-    /// The size of a marker file in the work directory records the offset at which an interrupted run resumes.
+    /// The size of a marker file in the work directory records the offset at which an interrupted
+    /// run resumes.
     async fn write_pieces(
         &self,
         copy: InodeId,
@@ -167,7 +191,8 @@ impl Walk<'_> {
         start: u64,
     ) -> Result<(), MirrorError> {
         let marker_name = format!("done-{}", original.inode.0);
-        let mut offset = self.find_work_file(&marker_name).await?.map_or(start, |marker| marker.size);
+        let mut offset =
+            self.find_work_file(&marker_name).await?.map_or(start, |marker| marker.size);
 
         loop {
             let Piece { ranges, end } = self.next_piece(original, known_file, offset).await?;
@@ -188,8 +213,10 @@ impl Walk<'_> {
 
                 // Record the progress. The marker is one large hole, so no bytes are uploaded.
                 let path = self.make_work_path(marker_name.clone()).await?;
-                let target = CommitTarget::Path(path, FileAttributes::from(FileTime::default()).into());
-                let marker = Commit { ranges: Vec::new(), ..Commit::whole(target, Expect::Any, end) };
+                let target =
+                    CommitTarget::Path(path, FileAttributes::from(FileTime::default()).into());
+                let marker =
+                    Commit { ranges: Vec::new(), ..Commit::whole(target, Expect::Any, end) };
                 self.commit(original, marker).await?;
             }
             offset = end;
@@ -207,7 +234,8 @@ impl Walk<'_> {
         let mut piece = if rest.length == 0 {
             Piece { ranges: Vec::new(), end: original.size }
         } else if known_file.is_none() && original.blob.is_some() {
-            // A new file that is one whole blob has no holes, so there is no need to list its extents.
+            // A new file that is one whole blob has no holes, so there is no need to list its
+            // extents.
             Piece { ranges: vec![EditedRange::uploaded(rest)], end: original.size }
         } else {
             self.diff_extents(original, known_file, rest).await.map_err(MirrorError::Source)?
@@ -241,20 +269,29 @@ impl Walk<'_> {
             base_extents = page.extents;
         }
 
-        let ranges = changed_ranges(&base_extents, &goal_page.extents, FileSpan::from(span.offset..end));
+        let ranges =
+            changed_ranges(&base_extents, &goal_page.extents, FileSpan::from(span.offset..end));
         Ok(Piece { ranges, end })
     }
 
     /// Copies the ranges of `commit` from `original` to the target, and commits them.
-    async fn commit(&self, original: &FileInfo, commit: Commit<()>) -> Result<FileInfo, MirrorError> {
+    async fn commit(
+        &self,
+        original: &FileInfo,
+        commit: Commit<()>,
+    ) -> Result<FileInfo, MirrorError> {
         // Reserve memory for both the download and the upload.
         let bytes = uploaded_bytes(&commit.ranges);
-        let buffer_bytes = (2 * bytes.min(CLIENT_IN_FLIGHT_BYTES as u64)).min(TRANSFERS_BYTES_MAX as u64);
+        let buffer_bytes =
+            (2 * bytes.min(CLIENT_IN_FLIGHT_BYTES as u64)).min(TRANSFERS_BYTES_MAX as u64);
         let _permit = self.memory.acquire_many(buffer_bytes as u32).await;
 
         let client = &self.target.client;
-        let writer = FileWriter::new(client).in_operation(self.target.operation()).in_session(self.target.session);
-        let outcome = Box::pin(writer.write(&mut RemoteCopy { walk: self, original, commit })).await?;
+        let writer = FileWriter::new(client)
+            .in_operation(self.target.operation())
+            .in_session(self.target.session);
+        let outcome =
+            Box::pin(writer.write(&mut RemoteCopy { walk: self, original, commit })).await?;
         self.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
 
         if let Some(mut merge) = FileMerge::after(&outcome)
@@ -266,7 +303,11 @@ impl Walk<'_> {
     }
 
     /// Gives a copy the attributes and digests of `goal`, which marks it as complete.
-    async fn write_attributes(&self, inode: InodeId, goal: GoalFile<'_>) -> Result<(), MirrorError> {
+    async fn write_attributes(
+        &self,
+        inode: InodeId,
+        goal: GoalFile<'_>,
+    ) -> Result<(), MirrorError> {
         let request = SetMirroredFacts {
             inode,
             attributes: goal.info.attributes,
@@ -302,7 +343,12 @@ impl FileChange for RemoteCopy<'_> {
     }
 
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, MirrorError> {
-        let spans: Vec<_> = commit.ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
+        let spans: Vec<_> = commit
+            .ranges
+            .iter()
+            .filter(|range| range.is_uploaded())
+            .map(|range| range.span)
+            .collect();
         let target = match &commit.target {
             CommitTarget::Path(path, _) if !spans.is_empty() => UploadTarget::Create(path.clone()),
             CommitTarget::Inode(inode) if !spans.is_empty() => UploadTarget::Inode(*inode),
@@ -311,16 +357,27 @@ impl FileChange for RemoteCopy<'_> {
 
         let source = Arc::clone(&self.walk.source.client);
         let file = FileRevision::new(self.original.clone());
-        let reader = FileReader::new(source, file, GroupPage::default(), spans, &DownloadRequest::default());
+        let reader =
+            FileReader::new(source, file, GroupPage::default(), spans, &DownloadRequest::default());
 
         let size_hint = Some(reader.remaining());
         let chunk_size = Some(self.original.chunk_size);
-        let request = StageRequest { size_hint, chunk_size, progress: self.walk.progress, ..StageRequest::new(target) };
-        upload::stage(&self.walk.target.client, ReaderSource(reader), request).await.map_err(|error| match error {
-            // The upload wraps a failed download in an I/O error. Unwrap it, and attribute it to the source cluster.
-            ClientError::Source(error) => MirrorError::Source(error.downcast().unwrap_or_else(ClientError::Source)),
-            error => error.into(),
-        })
+        let request = StageRequest {
+            size_hint,
+            chunk_size,
+            progress: self.walk.progress,
+            ..StageRequest::new(target)
+        };
+        upload::stage(&self.walk.target.client, ReaderSource(reader), request).await.map_err(
+            |error| match error {
+                // The upload wraps a failed download in an I/O error. Unwrap it, and attribute it
+                // to the source cluster.
+                ClientError::Source(error) => {
+                    MirrorError::Source(error.downcast().unwrap_or_else(ClientError::Source))
+                }
+                error => error.into(),
+            },
+        )
     }
 
     fn discard_upload(&mut self, _: ClientError) -> Result<(), MirrorError> {

@@ -65,7 +65,8 @@ impl FilePair<'_> {
             )
             .await?;
 
-            // Read the bytes if the checksums differ, because equal bytes may be cut into different chunks.
+            // Read the bytes if the checksums differ, because equal bytes may be cut into different
+            // chunks.
             let has_equal_checksums = !chunks.source.is_partial && chunks.source == chunks.target;
             if !has_equal_checksums && !self.has_equal_bytes(window).await? {
                 return Ok(false);
@@ -104,9 +105,11 @@ impl FilePair<'_> {
 
 /// Chooses the span to compare next, within the part of the files that both pages cover.
 fn next_window(pages: &Sides<ExtentList>) -> FileSpan {
-    // Skip to the first data in either file, because a sparse file can have very many empty windows.
+    // Skip to the first data in either file, because a sparse file can have very many empty
+    // windows.
     let pages_end = pages.source.end.min(pages.target.end);
-    let data_start = |page: &ExtentList| page.extents.first().map_or(pages_end, |extent| extent.offset);
+    let data_start =
+        |page: &ExtentList| page.extents.first().map_or(pages_end, |extent| extent.offset);
     let start = data_start(&pages.source).min(data_start(&pages.target)).min(pages_end);
 
     let next_boundary = (start - start % WINDOW_BYTES).saturating_add(WINDOW_BYTES);
@@ -138,7 +141,9 @@ async fn list_chunks(
         while blob_offset < blob_end {
             let page_start = blob_offset;
             let chunk_index = (blob_offset / chunk_bytes) as u32;
-            let page = tree.locate_page(file.inode, extent.blob, GroupIndex(chunk_index / CHUNKS_PER_GROUP)).await?;
+            let page = tree
+                .locate_page(file.inode, extent.blob, GroupIndex(chunk_index / CHUNKS_PER_GROUP))
+                .await?;
 
             let index_in_group = (chunk_index % CHUNKS_PER_GROUP) as usize;
             for chunk in page.groups.iter().flat_map(|group| &group.chunks).skip(index_in_group) {
@@ -164,7 +169,13 @@ impl Cursor {
     fn new(tree: &Tree, file: &FileInfo, span: FileSpan) -> Cursor {
         let client = Arc::clone(&tree.client);
         let file = FileRevision::new(file.clone());
-        let reader = FileReader::new(client, file, GroupPage::default(), vec![span], &DownloadRequest::default());
+        let reader = FileReader::new(
+            client,
+            file,
+            GroupPage::default(),
+            vec![span],
+            &DownloadRequest::default(),
+        );
         Cursor { reader, zeros: 0, bytes: Bytes::new() }
     }
 

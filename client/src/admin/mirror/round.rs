@@ -1,6 +1,7 @@
 //! Runs one round of a mirror.
 //!
-//! This module chooses the goal (the source snapshot to copy), keeps the round's session alive, and deletes obsolete source snapshots. [`Walk`] does the copying.
+//! This module chooses the goal (the source snapshot to copy), keeps the round's session alive, and
+//! deletes obsolete source snapshots. [`Walk`] does the copying.
 
 use super::walk::{CommonSnapshots, RoundPlan, Walk};
 use super::{MirrorError, Mirrors};
@@ -17,8 +18,9 @@ use dfs_core::mirror::ChangedNames;
 use dfs_core::name::NameBytes;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    AdvanceMirror, ChangeSnapshot, FileTarget, LATEST_SNAPSHOT, ListUploads, MirrorGoal, MirrorRefusal, RoundStart,
-    RoundStep, SnapshotAction, SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
+    AdvanceMirror, ChangeSnapshot, FileTarget, LATEST_SNAPSHOT, ListUploads, MirrorGoal,
+    MirrorRefusal, RoundStart, RoundStep, SnapshotAction, SnapshotAuthor, SnapshotInfo,
+    TakeMirrorSnapshot, TargetRole,
 };
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -108,13 +110,20 @@ impl<'c> SourceRoot<'c> {
     /// Deletes one of this mirror's snapshots, unless another run has deleted it.
     async fn delete(&self, snapshot: &SnapshotInfo) -> Result<(), MirrorError> {
         let name = snapshot.name.clone();
-        let request = ChangeSnapshot { directory: self.directory.clone(), name, action: SnapshotAction::Delete };
+        let request = ChangeSnapshot {
+            directory: self.directory.clone(),
+            name,
+            action: SnapshotAction::Delete,
+        };
         let Err(error) = self.tree.ask_once(request, Subject::Cluster).await else { return Ok(()) };
 
         let is_gone = match error.kind() {
             ErrorKind::NotFound => true,
-            // A mirror may delete only its own snapshots. A missing one has no author, so the source denies access.
-            ErrorKind::Denied => self.snapshots().await?.iter().all(|other| other.number != snapshot.number),
+            // A mirror may delete only its own snapshots. A missing one has no author, so the
+            // source denies access.
+            ErrorKind::Denied => {
+                self.snapshots().await?.iter().all(|other| other.number != snapshot.number)
+            }
             _ => false,
         };
         if is_gone { Ok(()) } else { Err(MirrorError::Source(error)) }
@@ -136,8 +145,13 @@ impl<'c> SourceRoot<'c> {
     }
 
     /// Returns the goal for a new round, which is normally a new snapshot.
-    async fn next_goal(&self, own_snapshots: &[SnapshotInfo], base: CommitNumber) -> Result<MirrorGoal, MirrorError> {
-        // Earlier runs may have taken snapshots without recording them as goals. At the limit, reuse the newest.
+    async fn next_goal(
+        &self,
+        own_snapshots: &[SnapshotInfo],
+        base: CommitNumber,
+    ) -> Result<MirrorGoal, MirrorError> {
+        // Earlier runs may have taken snapshots without recording them as goals. At the limit,
+        // reuse the newest.
         let is_at_limit = own_snapshots.len() >= MIRROR_SNAPSHOTS_MAX;
         if is_at_limit
             && let Some(newest) = own_snapshots.last()
@@ -149,7 +163,9 @@ impl<'c> SourceRoot<'c> {
         let request = TakeMirrorSnapshot { directory: self.directory.clone() };
         match self.tree.ask_once(request, Subject::Cluster).await {
             // Another run has taken a snapshot since `own_snapshots` was listed.
-            Err(ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots))) if !is_at_limit => {
+            Err(ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots)))
+                if !is_at_limit =>
+            {
                 Err(MirrorRefusal::Superseded.into())
             }
             goal => goal.map_err(MirrorError::Source),
@@ -163,7 +179,10 @@ pub(super) fn find_snapshot(snapshots: &[SnapshotInfo], id: SnapshotId) -> Optio
 }
 
 /// Lists the source's snapshots, and checks that `source` connects to the right cluster.
-pub(super) async fn source_snapshots(source: &Client, role: &TargetRole) -> Result<Vec<SnapshotInfo>, MirrorError> {
+pub(super) async fn source_snapshots(
+    source: &Client,
+    role: &TargetRole,
+) -> Result<Vec<SnapshotInfo>, MirrorError> {
     let result = source.tree().snapshots_of(&FileTarget::Inode(role.source.root)).await;
 
     // Check after the request, because a client learns its cluster's id when it connects.
@@ -176,7 +195,8 @@ pub(super) async fn source_snapshots(source: &Client, role: &TargetRole) -> Resu
 impl Mirrors {
     /// Finishes the open round, or else copies the source's current state.
     ///
-    /// Returns the source snapshot that [`LATEST_SNAPSHOT`] then equals. The future can be dropped at any time; the next call resumes the round.
+    /// Returns the source snapshot that [`LATEST_SNAPSHOT`] then equals. The future can be dropped
+    /// at any time; the next call resumes the round.
     ///
     /// # Errors
     /// Any name that cannot be copied fails the round.
@@ -199,22 +219,31 @@ impl Mirrors {
         let goal_snapshot = find_snapshot(&snapshots, goal.id).ok_or(MirrorRefusal::Superseded)?;
 
         let copy = async |target: Snapshots| {
-            // Read the role again, because a restore may have replaced the checkpoint. It cannot change while this session owns the round.
+            // Read the role again, because a restore may have replaced the checkpoint. It cannot
+            // change while this session owns the round.
             let TargetRole { checkpoint, round, .. } = self.role().await?;
-            let round = round.filter(|round| round.goal.id == goal.id).ok_or(MirrorRefusal::Superseded)?;
+            let round =
+                round.filter(|round| round.goal.id == goal.id).ok_or(MirrorRefusal::Superseded)?;
 
             let mut plan = RoundPlan {
                 goal: round.goal,
-                goal_root: Revision { inode: goal_snapshot.root.in_snapshots(), commit: goal_snapshot.number },
+                goal_root: Revision {
+                    inode: goal_snapshot.root.in_snapshots(),
+                    commit: goal_snapshot.number,
+                },
                 target_root: status.place.root,
                 first_commit: round.first_commit,
                 common: None,
                 changed_names: None,
             };
             if let Some(base) = &base {
-                plan.common =
-                    checkpoint.map(|checkpoint| CommonSnapshots { base: base.number, checkpoint: checkpoint.number });
-                plan.changed_names = source_root.changed_names(base, &goal_snapshot, limits.differences_bytes).await?;
+                plan.common = checkpoint.map(|checkpoint| CommonSnapshots {
+                    base: base.number,
+                    checkpoint: checkpoint.number,
+                });
+                plan.changed_names = source_root
+                    .changed_names(base, &goal_snapshot, limits.differences_bytes)
+                    .await?;
             }
 
             let total_files = if plan.changed_names.is_none() { goal_snapshot.files } else { 0 };
@@ -242,7 +271,8 @@ impl Mirrors {
             return Ok(Some(snapshot));
         }
 
-        // Another run may have completed a round since the role was read, and released the old base.
+        // Another run may have completed a round since the role was read, and released the old
+        // base.
         if self.role().await?.base() != role.base() {
             return Err(MirrorRefusal::Superseded.into());
         }
@@ -267,8 +297,11 @@ impl Mirrors {
             RoundStart::Fresh => None,
         };
 
-        // Without a checkpoint, release nothing: another run can make any of the snapshots the first checkpoint. Use the checkpoint even after a resync, so that it never becomes the goal again: such a round would only roll back.
-        let last_goal = role.checkpoint.and_then(|checkpoint| find_snapshot(&snapshots, checkpoint.goal.id));
+        // Without a checkpoint, release nothing: another run can make any of the snapshots the
+        // first checkpoint. Use the checkpoint even after a resync, so that it never becomes the
+        // goal again: such a round would only roll back.
+        let last_goal =
+            role.checkpoint.and_then(|checkpoint| find_snapshot(&snapshots, checkpoint.goal.id));
         let last_goal_number = last_goal.map_or(CommitNumber(0), |snapshot| snapshot.number);
         let own_snapshots = source_root.release_before(snapshots, last_goal_number).await?;
 
@@ -288,8 +321,9 @@ impl Mirrors {
         limits: RoundLimits,
         progress: &RoundProgress,
     ) -> Result<(), MirrorError> {
-        // Run rounds until one copies a snapshot taken during this call. The goal of an open round, or a snapshot that no round has
-        // recorded, may predate the demotion. The source may also have been writable again since an earlier demotion.
+        // Run rounds until one copies a snapshot taken during this call. The goal of an open round,
+        // or a snapshot that no round has recorded, may predate the demotion. The source may also
+        // have been writable again since an earlier demotion.
         let old_snapshots = source_snapshots(source, &self.role().await?).await?;
         loop {
             let goal = self.run_round(source, limits, progress).await?;
@@ -305,14 +339,20 @@ impl Mirrors {
     pub(super) async fn abandon_goal(&self, source: &Client) -> Result<(), MirrorError> {
         let role = self.role().await?;
         let snapshots = source_snapshots(source, &role).await?;
-        let RoundStart::Resume(goal) = role.next_start(|id| find_snapshot(&snapshots, id).is_some()) else {
+        let RoundStart::Resume(goal) =
+            role.next_start(|id| find_snapshot(&snapshots, id).is_some())
+        else {
             return Ok(());
         };
         let goal = find_snapshot(&snapshots, goal.id).ok_or(MirrorRefusal::Superseded)?;
 
         // Allow the diff no memory, because it only has to show whether anything changed.
         let directory = FileTarget::Inode(role.source.root);
-        let changes = source.tree().differences(&directory, &goal.name, None, 0).await.map_err(MirrorError::Source)?;
+        let changes = source
+            .tree()
+            .differences(&directory, &goal.name, None, 0)
+            .await
+            .map_err(MirrorError::Source)?;
         if changes.is_some_and(|changes| changes.is_empty()) {
             return Ok(());
         }
@@ -330,10 +370,15 @@ impl Mirrors {
 
     /// Undoes the open round by rolling the target back to its checkpoint.
     pub(super) async fn restore(&self) -> Result<(), MirrorError> {
-        let request = RollbackRequest { snapshot: LATEST_SNAPSHOT.to_owned(), part: None, to: None };
+        let request =
+            RollbackRequest { snapshot: LATEST_SNAPSHOT.to_owned(), part: None, to: None };
         let restore = async |target: Snapshots| {
             let report = target.roll_back(&request, &|| ()).await?;
-            if report.failed.values().any(|error| matches!(error, ClientError::Refused(Refusal::Mirror(_)))) {
+            if report
+                .failed
+                .values()
+                .any(|error| matches!(error, ClientError::Refused(Refusal::Mirror(_))))
+            {
                 return Err(MirrorRefusal::Superseded.into());
             }
             report.check().map_err(MirrorError::Rollback)
@@ -367,7 +412,8 @@ impl Mirrors {
         }
     }
 
-    /// Returns true if the target confirms that the round of `session` has ended, or has another owner.
+    /// Returns true if the target confirms that the round of `session` has ended, or has another
+    /// owner.
     async fn has_lost_round(&self, session: SessionId) -> bool {
         let Ok(role) = self.role().await else { return false };
         role.round.is_none_or(|round| round.session != Some(session))
@@ -375,13 +421,16 @@ impl Mirrors {
 
     /// Aborts a failed run's uploads if that is safe, and returns the error to report.
     async fn clean_up_after(&self, error: MirrorError, session: SessionId) -> MirrorError {
-        // After a mirror refusal, the uploads may belong to another run. Leave them for the next run to abort, and do the same if the target is unavailable.
-        let is_target_unavailable = error.local().is_some_and(|cause| cause.kind() == ErrorKind::Unavailable);
+        // After a mirror refusal, the uploads may belong to another run. Leave them for the next
+        // run to abort, and do the same if the target is unavailable.
+        let is_target_unavailable =
+            error.local().is_some_and(|cause| cause.kind() == ErrorKind::Unavailable);
         if error.refusal().is_some() || is_target_unavailable {
             return error;
         }
 
-        // A run that takes over deletes snapshots, files and uploads, which can cause any error here.
+        // A run that takes over deletes snapshots, files and uploads, which can cause any error
+        // here.
         if self.has_lost_round(session).await {
             return MirrorRefusal::Superseded.into();
         }
@@ -392,7 +441,8 @@ impl Mirrors {
 
     /// Runs `work` in a new session that owns the round, and completes the round on success.
     ///
-    /// `work` receives the target directory in that session. No other session can change the target.
+    /// `work` receives the target directory in that session. No other session can change the
+    /// target.
     async fn in_round(
         &self,
         first_step: RoundStep,
@@ -402,8 +452,12 @@ impl Mirrors {
         let session = sessions.open("mirror").await?;
         let tree = self.0.tree.in_operation(self.0.tree.operation()).in_session(Some(session.id()));
         let directory = self.0.target();
-        let advance =
-            |step| tree.ask_once(AdvanceMirror { directory: directory.clone(), step }, Subject::File(&directory));
+        let advance = |step| {
+            tree.ask_once(
+                AdvanceMirror { directory: directory.clone(), step },
+                Subject::File(&directory),
+            )
+        };
 
         let round = async {
             advance(first_step).await?;
@@ -421,7 +475,9 @@ impl Mirrors {
             loop {
                 match session.renew().await {
                     Ok(lease) => sleep(lease / RENEWALS_PER_LEASE).await,
-                    Err(error) if error.kind() == ErrorKind::Unavailable => sleep(RENEWAL_PAUSE).await,
+                    Err(error) if error.kind() == ErrorKind::Unavailable => {
+                        sleep(RENEWAL_PAUSE).await
+                    }
                     Err(error) => break error,
                 }
             }

@@ -1,6 +1,7 @@
 //! Runs a target's rounds and verifications when they are due, and reports their progress.
 //!
-//! Several hosts can have the keys of a target. The target's leader chooses one of them as the *runner*. An administrator's command can take over from it.
+//! Several hosts can have the keys of a target. The target's leader chooses one of them as the
+//! *runner*. An administrator's command can take over from it.
 
 use super::round::{RoundLimits, RoundProgress};
 use super::verification::ComparedBytes;
@@ -14,8 +15,8 @@ use dfs_core::limit::MIRROR_REPORT_INTERVAL_MS;
 use dfs_core::name::FileName;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    FileTarget, MirrorActivity, MirrorFailure, MirrorRefusal, MirrorStatus, MirrorWork, ReportMirror, RunnerClaim,
-    TargetRole,
+    FileTarget, MirrorActivity, MirrorFailure, MirrorRefusal, MirrorStatus, MirrorWork,
+    ReportMirror, RunnerClaim, TargetRole,
 };
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -39,7 +40,8 @@ const ABANDON_TRIES_MIN: u32 = 4;
 const ABANDON_TRIES_MAX: u32 = 64;
 /// After this many failed tries in a row, even a conflict is reported as a failure.
 const CONFLICTS_MAX: u32 = 5;
-/// Limit on a command's retries after a conflict with the service, which may not have stopped its own work yet.
+/// Limit on a command's retries after a conflict with the service, which may not have stopped its
+/// own work yet.
 const TAKE_OVER_TRIES: u32 = 3;
 
 /// Converts an error into the message and advice that the runner reports to the leader.
@@ -80,7 +82,8 @@ impl Retry {
     /// That happens only at growing intervals, because it discards the work done on the goal.
     fn may_abandon_goal(&self) -> bool {
         let tries = self.failures + 1;
-        tries >= ABANDON_TRIES_MIN && (tries.is_power_of_two() || tries.is_multiple_of(ABANDON_TRIES_MAX))
+        tries >= ABANDON_TRIES_MIN
+            && (tries.is_power_of_two() || tries.is_multiple_of(ABANDON_TRIES_MAX))
     }
 }
 
@@ -120,7 +123,12 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
     /// Returns only when the key for the target is revoked. The future can be dropped at any time.
     pub async fn run(mut self, describe: DescribeMirrorError) {
         let now = Instant::now();
-        let mut retry = Retry { failures: 0, round_due: now, verification_due: now, verification_failure: None };
+        let mut retry = Retry {
+            failures: 0,
+            round_due: now,
+            verification_due: now,
+            verification_failure: None,
+        };
         let mut has_run = false;
         let mut last_warning = None;
 
@@ -145,8 +153,10 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             };
             last_warning = None;
 
-            // Start the first round at once, because after a failback the checkpoint is older than its lag suggests.
-            let is_caught_up = has_run && retry.failures == 0 && target.round.is_none() && target.base().is_some();
+            // Start the first round at once, because after a failback the checkpoint is older than
+            // its lag suggests.
+            let is_caught_up =
+                has_run && retry.failures == 0 && target.round.is_none() && target.base().is_some();
             let wait = if is_caught_up {
                 target.pace.interval.saturating_sub(target.lag(status.now))
             } else {
@@ -165,7 +175,12 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
     }
 
     /// Runs a round, and returns true if it completes. Otherwise schedules a retry.
-    async fn try_round(&mut self, status: &MirrorStatus, retry: &mut Retry, describe: DescribeMirrorError) -> bool {
+    async fn try_round(
+        &mut self,
+        status: &MirrorStatus,
+        retry: &mut Retry,
+        describe: DescribeMirrorError,
+    ) -> bool {
         let limits = self.limits;
         let may_abandon_goal = retry.may_abandon_goal();
         let round = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
@@ -176,7 +191,8 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
             outcome
         };
 
-        let Err(error) = self.perform(status, RunnerClaim::IfFree, false, |_| (), round).await else {
+        let Err(error) = self.perform(status, RunnerClaim::IfFree, false, |_| (), round).await
+        else {
             retry.failures = 0;
             return true;
         };
@@ -215,8 +231,10 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
                 }
             }
 
-            retry.verification_due = Instant::now() + VERIFICATION_RETRY.min(self.verification_interval);
-            retry.verification_failure = outcome.err().and_then(|error| failure_of(error, 1, describe));
+            retry.verification_due =
+                Instant::now() + VERIFICATION_RETRY.min(self.verification_interval);
+            retry.verification_failure =
+                outcome.err().and_then(|error| failure_of(error, 1, describe));
         }
 
         self.activity.failure.clone_from(&retry.verification_failure);
@@ -224,7 +242,8 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
 
     /// Stops the target's current runner, and runs `work` in its place.
     ///
-    /// `show` receives the progress every few seconds. The target's client must belong to an administrator.
+    /// `show` receives the progress every few seconds. The target's client must belong to an
+    /// administrator.
     ///
     /// # Errors
     /// `work` fails, or the directory is not a target.
@@ -238,13 +257,16 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         let outcome = loop {
             let status = self.report(RunnerClaim::TakeOver, None).await?;
             match self.perform(&status, RunnerClaim::TakeOver, is_verification, show, &work).await {
-                Err(error) if tries < TAKE_OVER_TRIES && is_conflict(&error) => sleep(REPORT_INTERVAL).await,
+                Err(error) if tries < TAKE_OVER_TRIES && is_conflict(&error) => {
+                    sleep(REPORT_INTERVAL).await
+                }
                 outcome => break outcome,
             }
             tries += 1;
         };
 
-        // If the release fails, the service takes over once this runner's reports have stopped for a while.
+        // If the release fails, the service takes over once this runner's reports have stopped for
+        // a while.
         let _ = self.report(RunnerClaim::Release, None).await;
         if let Some((source, _)) = self.source {
             source.close().await;
@@ -255,7 +277,8 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
 
     /// Runs `work`, and reports its progress.
     ///
-    /// Except in a takeover, it cancels `work` if this process may no longer run the target, or if the pace or the source changes.
+    /// Except in a takeover, it cancels `work` if this process may no longer run the target, or if
+    /// the pace or the source changes.
     async fn perform<T>(
         &mut self,
         status: &MirrorStatus,
@@ -267,7 +290,9 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
         let target = status.target().ok_or(MirrorRefusal::NotTarget)?;
         let progress = RoundProgress::default();
         let source = self.source_client(target).map_err(MirrorError::Source)?;
-        let mirrors = self.target.mirrors(status.directory.as_ref().and_then(|name| FileName::new(name).ok()));
+        let mirrors = self
+            .target
+            .mirrors(status.directory.as_ref().and_then(|name| FileName::new(name).ok()));
 
         let reports = async {
             let start = Instant::now();
@@ -275,13 +300,15 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
                 sleep(REPORT_INTERVAL).await;
 
                 let counts = progress.work(is_verification);
-                let has_recovered = start.elapsed() > RECOVERED_AFTER && counts.files + counts.bytes > 0;
+                let has_recovered =
+                    start.elapsed() > RECOVERED_AFTER && counts.files + counts.bytes > 0;
                 if has_recovered {
                     self.activity.failure = None;
                 }
                 show(counts);
 
-                let is_unchanged = |role: &TargetRole| role.pace == target.pace && role.source == target.source;
+                let is_unchanged =
+                    |role: &TargetRole| role.pace == target.pace && role.source == target.source;
                 let may_continue = match self.report(claim, Some(counts)).await {
                     Ok(new_status) => self.runnable(&new_status).is_some_and(is_unchanged),
                     Err(error) => error.kind() == ErrorKind::Unavailable,
@@ -308,8 +335,12 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
 
     /// Returns the cached client of the source, or a new one if the bandwidth limit changed.
     fn source_client(&mut self, target: &TargetRole) -> Result<Client, ClientError> {
-        let settings = ClientSettings { bytes_per_second_max: target.pace.bytes_per_second_max, ..Default::default() };
-        let source = match self.source.take().filter(|(_, old_settings)| *old_settings == settings) {
+        let settings = ClientSettings {
+            bytes_per_second_max: target.pace.bytes_per_second_max,
+            ..Default::default()
+        };
+        let source = match self.source.take().filter(|(_, old_settings)| *old_settings == settings)
+        {
             Some((source, _)) => source,
             None => (self.connect)(settings.clone())?,
         };
@@ -327,7 +358,11 @@ impl<'r, C: Fn(ClientSettings) -> Result<Client, ClientError>> MirrorRunner<'r, 
     }
 
     /// Sends this runner's activity to the leader, and returns the target's status.
-    async fn report(&self, claim: RunnerClaim, work: Option<MirrorWork>) -> Result<MirrorStatus, ClientError> {
+    async fn report(
+        &self,
+        claim: RunnerClaim,
+        work: Option<MirrorWork>,
+    ) -> Result<MirrorStatus, ClientError> {
         let activity = MirrorActivity { work, ..self.activity.clone() };
         let report = ReportMirror { root: self.root, activity, claim };
         self.target.context.leader.ask(&report, Subject::File(&FileTarget::Inode(self.root))).await
@@ -361,7 +396,11 @@ fn is_conflict(error: &MirrorError) -> bool {
 /// Logs `error`, and returns the failure to report after `tries` consecutive failed tries.
 ///
 /// Returns `None` for an expected interruption: a pause, or one of the first few conflicts.
-fn failure_of(error: MirrorError, tries: u32, describe: DescribeMirrorError) -> Option<MirrorFailure> {
+fn failure_of(
+    error: MirrorError,
+    tries: u32,
+    describe: DescribeMirrorError,
+) -> Option<MirrorFailure> {
     let is_brief_conflict = is_conflict(&error) && tries <= CONFLICTS_MAX;
     let is_paused = error.refusal() == Some(&MirrorRefusal::Paused);
     if is_brief_conflict || is_paused {

@@ -128,10 +128,13 @@ struct LinkedFiles {
 impl Mirrors {
     /// Compares the checkpoint with its source, and records the result in the cluster.
     ///
-    /// Checks all names, attributes and hard links, and the contents that `bytes` selects. No round may complete meanwhile; see [`MirrorRunner`](super::MirrorRunner). Keeps two ids in memory for each file with hard links.
+    /// Checks all names, attributes and hard links, and the contents that `bytes` selects. No round
+    /// may complete meanwhile; see [`MirrorRunner`](super::MirrorRunner). Keeps two ids in memory
+    /// for each file with hard links.
     ///
     /// # Errors
-    /// The target has no checkpoint, or the source no longer has its snapshot. Differences are not an error.
+    /// The target has no checkpoint, or the source no longer has its snapshot. Differences are not
+    /// an error.
     pub async fn verify(
         &self,
         source: &Client,
@@ -144,12 +147,16 @@ impl Mirrors {
 
         let compare = async {
             let snapshots = source_snapshots(source, role).await?;
-            let original = find_snapshot(&snapshots, checkpoint.goal.id).ok_or(MirrorError::NoCommonSnapshot)?;
+            let original = find_snapshot(&snapshots, checkpoint.goal.id)
+                .ok_or(MirrorError::NoCommonSnapshot)?;
             progress.total_files.store(original.files, Ordering::Relaxed);
 
             let roots = Sides {
                 source: Revision { inode: original.root.in_snapshots(), commit: original.number },
-                target: Revision { inode: status.place.root.in_snapshots(), commit: checkpoint.number },
+                target: Revision {
+                    inode: status.place.root.in_snapshots(),
+                    commit: checkpoint.number,
+                },
             };
             let trees = Sides { source: source.tree(), target: &self.0.tree };
             let memory = Semaphore::new(TRANSFERS_BYTES_MAX);
@@ -157,13 +164,17 @@ impl Mirrors {
         };
         let outcome = Box::pin(compare).await;
 
-        // Discard the outcome if a round completed meanwhile, because that deletes the compared snapshots.
+        // Discard the outcome if a round completed meanwhile, because that deletes the compared
+        // snapshots.
         if self.role().await?.checkpoint != Some(checkpoint) {
             return Err(MirrorRefusal::Superseded.into());
         }
 
         let verification = outcome?;
-        let request = AdvanceMirror { directory: self.0.target(), step: RoundStep::Verified(verification.differences) };
+        let request = AdvanceMirror {
+            directory: self.0.target(),
+            step: RoundStep::Verified(verification.differences),
+        };
         self.0.tree.ask_once(request, Subject::Cluster).await?;
         Ok(verification)
     }
@@ -171,13 +182,21 @@ impl Mirrors {
 
 impl Comparison<'_> {
     /// Compares both trees depth-first. `time` is when the source snapshot was taken.
-    async fn run(&self, roots: Sides<Revision>, time: WallTime) -> Result<MirrorVerification, MirrorError> {
+    async fn run(
+        &self,
+        roots: Sides<Revision>,
+        time: WallTime,
+    ) -> Result<MirrorVerification, MirrorError> {
         let mut verification = MirrorVerification { time, differences: 0, named: Vec::new() };
         if !self.has_equal_roots(roots).await? {
             verification.record(b"./"[..].into(), MirrorDifference::Attributes);
         }
 
-        let mut pending = vec![ComparisonStep::Page { directories: roots, path: NameBytes::default(), after: None }];
+        let mut pending = vec![ComparisonStep::Page {
+            directories: roots,
+            path: NameBytes::default(),
+            after: None,
+        }];
         let mut in_flight = FuturesUnordered::new();
         let mut links = LinkedFiles::default();
 
@@ -191,12 +210,15 @@ impl Comparison<'_> {
             let Some(finding) = in_flight.next().await else { break };
             match finding? {
                 Finding::Content { difference: None, .. } => {}
-                Finding::Content { path, difference: Some(difference) } => verification.record(path, difference),
+                Finding::Content { path, difference: Some(difference) } => {
+                    verification.record(path, difference)
+                }
                 Finding::Entries { directories, path, pairs, next_page } => {
                     pending.extend(next_page);
                     for (name, pair) in pairs {
                         let path = NameBytes::concat(&[&path, &name]);
-                        let verdict = self.compare_entries(directories, path.clone(), pair, &mut links);
+                        let verdict =
+                            self.compare_entries(directories, path.clone(), pair, &mut links);
                         if let Some(difference) = verdict.difference {
                             verification.record(path, difference);
                         }
@@ -214,8 +236,11 @@ impl Comparison<'_> {
     async fn has_equal_roots(&self, roots: Sides<Revision>) -> Result<bool, MirrorError> {
         let source = OpenInSnapshot { start: roots.source, name: None };
         let target = OpenInSnapshot { start: roots.target, name: None };
-        let replies =
-            at_both(self.trees.source.open_in_snapshot(&source), self.trees.target.open_in_snapshot(&target)).await?;
+        let replies = at_both(
+            self.trees.source.open_in_snapshot(&source),
+            self.trees.target.open_in_snapshot(&target),
+        )
+        .await?;
 
         match (&replies.source.entry, &replies.target.entry) {
             (Some(source), Some(target)) => Ok(has_equal_attributes(source, target)),
@@ -239,7 +264,11 @@ impl Comparison<'_> {
         let Some(target) = pair.target else {
             return EntryVerdict { difference: Some(MirrorDifference::Missing), next_step: None };
         };
-        let difference = if has_equal_attributes(&source, &target) { None } else { Some(MirrorDifference::Attributes) };
+        let difference = if has_equal_attributes(&source, &target) {
+            None
+        } else {
+            Some(MirrorDifference::Attributes)
+        };
 
         match (source, target) {
             (ListEntry::File(source), ListEntry::File(target)) => {
@@ -249,7 +278,10 @@ impl Comparison<'_> {
 
                 if difference.is_none() && self.should_read_file() {
                     let files = Box::new(Sides { source, target });
-                    return EntryVerdict { difference, next_step: Some(ComparisonStep::Content { files, path }) };
+                    return EntryVerdict {
+                        difference,
+                        next_step: Some(ComparisonStep::Content { files, path }),
+                    };
                 }
 
                 self.progress.files.fetch_add(1, Ordering::Relaxed);
@@ -261,7 +293,10 @@ impl Comparison<'_> {
                     source: Revision { inode: source.inode(), ..parents.source },
                     target: Revision { inode: target.inode(), ..parents.target },
                 };
-                EntryVerdict { difference, next_step: Some(ComparisonStep::Page { directories, path, after: None }) }
+                EntryVerdict {
+                    difference,
+                    next_step: Some(ComparisonStep::Page { directories, path, after: None }),
+                }
             }
         }
     }
@@ -274,11 +309,15 @@ impl Comparison<'_> {
 
     async fn run_step(&self, step: ComparisonStep) -> Result<Finding, MirrorError> {
         match step {
-            ComparisonStep::Page { directories, path, after } => self.list(directories, path, after).await,
-            ComparisonStep::Content { files, path } => match Box::pin(self.compare_content(&files)).await {
-                Ok(difference) => Ok(Finding::Content { path, difference }),
-                Err(cause) => Err(MirrorError::Name { name: path, cause: Box::new(cause) }),
-            },
+            ComparisonStep::Page { directories, path, after } => {
+                self.list(directories, path, after).await
+            }
+            ComparisonStep::Content { files, path } => {
+                match Box::pin(self.compare_content(&files)).await {
+                    Ok(difference) => Ok(Finding::Content { path, difference }),
+                    Err(cause) => Err(MirrorError::Name { name: path, cause: Box::new(cause) }),
+                }
+            }
         }
     }
 
@@ -289,14 +328,19 @@ impl Comparison<'_> {
         path: NameBytes,
         after: Option<NameBytes>,
     ) -> Result<Finding, MirrorError> {
-        let request = |directory| ListInSnapshot { directory, after: after.clone(), limit: LIST_PAGE_MAX as u32 };
+        let request = |directory| ListInSnapshot {
+            directory,
+            after: after.clone(),
+            limit: LIST_PAGE_MAX as u32,
+        };
         let pages = at_both(
             self.trees.source.list_in_snapshot(request(directories.source)),
             self.trees.target.list_in_snapshot(request(directories.target)),
         )
         .await?;
 
-        // The pages may end at different names. Stop at the earlier one, and leave the rest to the next step.
+        // The pages may end at different names. Stop at the earlier one, and leave the rest to the
+        // next step.
         let last_name = [&pages.source, &pages.target]
             .into_iter()
             .filter(|page| page.more)
@@ -316,22 +360,36 @@ impl Comparison<'_> {
             pairs.retain(|name, _| name <= last_name);
         }
 
-        let next_page =
-            last_name.map(|name| ComparisonStep::Page { directories, path: path.clone(), after: Some(name) });
+        let next_page = last_name.map(|name| ComparisonStep::Page {
+            directories,
+            path: path.clone(),
+            after: Some(name),
+        });
         Ok(Finding::Entries { directories, path, pairs, next_page })
     }
 
     /// Compares the digests of two files, and either all their bytes or a random span.
-    async fn compare_content(&self, files: &Sides<FileInfo>) -> Result<Option<MirrorDifference>, MirrorError> {
+    async fn compare_content(
+        &self,
+        files: &Sides<FileInfo>,
+    ) -> Result<Option<MirrorDifference>, MirrorError> {
         let Sides { source, target } = files;
-        let traces =
-            at_both(self.trees.source.trace(source.revision()), self.trees.target.trace(target.revision())).await?;
+        let traces = at_both(
+            self.trees.source.trace(source.revision()),
+            self.trees.target.trace(target.revision()),
+        )
+        .await?;
         let source_digests = traces.source.and_then(|trace| trace.digests);
         let target_digests = traces.target.and_then(|trace| trace.digests);
 
-        let length = if self.bytes == ComparedBytes::All { source.size } else { source.size.min(SAMPLED_BYTES) };
+        let length = if self.bytes == ComparedBytes::All {
+            source.size
+        } else {
+            source.size.min(SAMPLED_BYTES)
+        };
         let span = FileSpan { offset: self.random_below(source.size - length + 1), length };
-        let pair = FilePair { trees: self.trees, files: Sides { source, target }, memory: &self.memory };
+        let pair =
+            FilePair { trees: self.trees, files: Sides { source, target }, memory: &self.memory };
         let has_equal_bytes = length == 0 || pair.has_equal_bytes(span).await?;
 
         self.progress.bytes.fetch_add(length, Ordering::Relaxed);
@@ -362,8 +420,13 @@ impl LinkedFiles {
 }
 
 /// Compares the sizes and hard links of two files, and records their links in `links`.
-fn compare_size_and_links(source: &FileInfo, target: &FileInfo, links: &mut LinkedFiles) -> Option<MirrorDifference> {
-    let has_other_links = source.links != target.links || (source.links > 1 && !links.add(source.inode, target.inode));
+fn compare_size_and_links(
+    source: &FileInfo,
+    target: &FileInfo,
+    links: &mut LinkedFiles,
+) -> Option<MirrorDifference> {
+    let has_other_links = source.links != target.links
+        || (source.links > 1 && !links.add(source.inode, target.inode));
 
     if source.size != target.size {
         Some(MirrorDifference::Bytes)

@@ -1,10 +1,15 @@
 //! Makes the target's live tree equal to the goal, a snapshot of the source.
 //!
-//! The walk handles parents before their children. Every step can be repeated, so a later run can resume an interrupted round.
+//! The walk handles parents before their children. Every step can be repeated, so a later run can
+//! resume an interrupted round.
 //!
-//! The two clusters use different inode ids. A source inode is *known* if it exists in the base, the snapshot that the last round copied. To find its copy, the walk takes its path in the base and looks that up in the target's checkpoint. This works whatever an interrupted run did to the live tree.
+//! The two clusters use different inode ids. A source inode is *known* if it exists in the base,
+//! the snapshot that the last round copied. To find its copy, the walk takes its path in the base
+//! and looks that up in the target's checkpoint. This works whatever an interrupted run did to the
+//! live tree.
 //!
-//! An entry that is in the way moves to the *work directory*, which is deleted at the end. So a renamed file or directory still exists when the walk reaches its new name.
+//! An entry that is in the way moves to the *work directory*, which is deleted at the end. So a
+//! renamed file or directory still exists when the walk reaches its new name.
 //!
 //! Without a base, a file from before the round is kept only if it has the right bytes.
 
@@ -19,8 +24,9 @@ use dfs_core::mirror::ChangedNames;
 use dfs_core::name::{FileName, NameBytes};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    DeleteFile, DirectoryInfo, FileAttributes, FileInfo, FilePath, FileTarget, ListEntry, ListInSnapshot, ListLevel,
-    MirrorGoal, MoveName, OpenInSnapshot, SetMirroredFacts, TraceInode, TracedInode,
+    DeleteFile, DirectoryInfo, FileAttributes, FileInfo, FilePath, FileTarget, ListEntry,
+    ListInSnapshot, ListLevel, MirrorGoal, MoveName, OpenInSnapshot, SetMirroredFacts, TraceInode,
+    TracedInode,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::sync::Arc;
@@ -139,7 +145,13 @@ impl KnownEntry {
 }
 
 impl<'p> Walk<'p> {
-    pub fn new(source: Tree, target: Tree, plan: RoundPlan, limits: RoundLimits, progress: &'p RoundProgress) -> Self {
+    pub fn new(
+        source: Tree,
+        target: Tree,
+        plan: RoundPlan,
+        limits: RoundLimits,
+        progress: &'p RoundProgress,
+    ) -> Self {
         Walk {
             source,
             target,
@@ -155,7 +167,9 @@ impl<'p> Walk<'p> {
 
     /// Changes the target until it equals the goal. Stops at the first error.
     pub async fn run(self) -> Result<(), MirrorError> {
-        let Some(ListEntry::Directory(original)) = self.find_at_source(self.plan.goal_root, None).await? else {
+        let Some(ListEntry::Directory(original)) =
+            self.find_at_source(self.plan.goal_root, None).await?
+        else {
             return Err(MirrorError::NoCommonSnapshot);
         };
         let root = Arc::new(PlacedDirectory {
@@ -188,9 +202,13 @@ impl<'p> Walk<'p> {
     /// Returns a step for each changed name in a directory, or else the steps that list it.
     fn first_steps(&self, directory: &Arc<PlacedDirectory>) -> Vec<WalkStep> {
         let actions = match &self.plan.changed_names {
-            Some(names) => names.within(&directory.path).cloned().map(StepAction::SyncName).collect(),
+            Some(names) => {
+                names.within(&directory.path).cloned().map(StepAction::SyncName).collect()
+            }
             None if directory.is_new => vec![StepAction::ListGoal { after: None }],
-            None => vec![StepAction::ListGoal { after: None }, StepAction::ListLive { after: None }],
+            None => {
+                vec![StepAction::ListGoal { after: None }, StepAction::ListLive { after: None }]
+            }
         };
         steps_in(directory, actions)
     }
@@ -255,7 +273,8 @@ impl<'p> Walk<'p> {
         directory: &Arc<PlacedDirectory>,
         after: Option<NameBytes>,
     ) -> Result<Vec<WalkStep>, MirrorError> {
-        let request = ListInSnapshot { directory: directory.in_goal, after, limit: LIST_PAGE_MAX as u32 };
+        let request =
+            ListInSnapshot { directory: directory.in_goal, after, limit: LIST_PAGE_MAX as u32 };
         let page = self.source.list_in_snapshot(request).await.map_err(MirrorError::Source)?;
 
         // Push the next page first, so that it leaves the stack after this page's entries.
@@ -278,8 +297,12 @@ impl<'p> Walk<'p> {
         directory: &Arc<PlacedDirectory>,
         after: Option<NameBytes>,
     ) -> Result<Vec<WalkStep>, MirrorError> {
-        let request =
-            ListLevel { start: directory.live_inode, prefix: NameBytes::default(), after, limit: LIST_PAGE_MAX as u32 };
+        let request = ListLevel {
+            start: directory.live_inode,
+            prefix: NameBytes::default(),
+            after,
+            limit: LIST_PAGE_MAX as u32,
+        };
         let page = self.target.list_level_page(&request).await?;
         let work_path = self.work_directory_path()?;
 
@@ -290,7 +313,8 @@ impl<'p> Walk<'p> {
             actions.push(StepAction::ListLive { after: Some(last.text()) });
         }
         for name in page.entries.iter().map(name_of) {
-            let is_work_directory = directory.live_inode == work_path.start && name == work_path.name;
+            let is_work_directory =
+                directory.live_inode == work_path.start && name == work_path.name;
             if !is_work_directory {
                 actions.push(StepAction::RemoveIfSurplus(name));
             }
@@ -309,8 +333,11 @@ impl<'p> Walk<'p> {
         goal_entry: Option<ListEntry>,
     ) -> Result<Vec<WalkStep>, MirrorError> {
         let path = FilePath::in_directory(parent.live_inode, name);
-        let mut live_entry =
-            if parent.is_new { None } else { self.target.find(FileTarget::Path(path.clone())).await? };
+        let mut live_entry = if parent.is_new {
+            None
+        } else {
+            self.target.find(FileTarget::Path(path.clone())).await?
+        };
 
         let Some(goal_entry) = goal_entry else {
             if let Some(entry) = live_entry {
@@ -362,14 +389,16 @@ impl<'p> Walk<'p> {
             return Ok(is_from_this_round || self.adopt(live_file, GoalFile { info, trace }).await?);
         }
 
-        // Keep an entry of the right type that the checkpoint lacks: an earlier run of this round created it.
+        // Keep an entry of the right type that the checkpoint lacks: an earlier run of this round
+        // created it.
         let has_same_type = is_directory(live_entry) == is_directory(goal_entry);
         Ok(has_same_type && !self.is_in_checkpoint(live_entry).await?)
     }
 
     /// Puts the copy of a directory at `path`, and returns the steps that compare its entries.
     ///
-    /// `live_entry` is the directory at `path`, if any. The caller has already moved a wrong entry aside.
+    /// `live_entry` is the directory at `path`, if any. The caller has already moved a wrong entry
+    /// aside.
     async fn place_directory(
         &self,
         parent: &PlacedDirectory,
@@ -391,7 +420,13 @@ impl<'p> Walk<'p> {
         };
 
         let in_goal = Revision { inode: original.inode, ..parent.in_goal };
-        let directory = Arc::new(PlacedDirectory { original, in_goal, path: path_below_root, live_inode, is_new });
+        let directory = Arc::new(PlacedDirectory {
+            original,
+            in_goal,
+            path: path_below_root,
+            live_inode,
+            is_new,
+        });
         let steps = self.first_steps(&directory);
         if steps.is_empty() {
             self.finish_directory(&directory).await?;
@@ -400,7 +435,11 @@ impl<'p> Walk<'p> {
     }
 
     /// Looks up `name` below `start` in a source snapshot. `None` looks up `start` itself.
-    async fn find_at_source(&self, start: Revision, name: Option<FileName>) -> Result<Option<ListEntry>, MirrorError> {
+    async fn find_at_source(
+        &self,
+        start: Revision,
+        name: Option<FileName>,
+    ) -> Result<Option<ListEntry>, MirrorError> {
         let request = OpenInSnapshot { start, name };
         let reply = self.source.open_in_snapshot(&request).await.map_err(MirrorError::Source)?;
         Ok(reply.entry)
@@ -418,11 +457,14 @@ impl<'p> Walk<'p> {
 
         // Ask the source for the inode's path in the base.
         let in_base = Revision { inode: goal_entry.inode(), commit: common.base };
-        let Some(trace) = self.source.trace(in_base).await.map_err(MirrorError::Source)? else { return Ok(None) };
+        let Some(trace) = self.source.trace(in_base).await.map_err(MirrorError::Source)? else {
+            return Ok(None);
+        };
         let name = FileName::new(trace.name.without_slash()).map_err(ClientError::from)?;
 
         // The checkpoint must have the copy at the same path.
-        let start = Revision { inode: self.plan.target_root.in_snapshots(), commit: common.checkpoint };
+        let start =
+            Revision { inode: self.plan.target_root.in_snapshots(), commit: common.checkpoint };
         let request = OpenInSnapshot { start, name: Some(name) };
         match self.target.open_in_snapshot(&request).await?.entry {
             Some(copy) if is_directory(&copy) == is_directory(goal_entry) => {
@@ -444,19 +486,25 @@ impl<'p> Walk<'p> {
         let work_name = format!("old-{:032x}", self.target.client.world.entropy.wide_number());
         let to = self.make_work_path(work_name).await?;
 
-        // Look the name up again under the lock: another step may have just moved this directory to its final path.
+        // Look the name up again under the lock: another step may have just moved this directory to
+        // its final path.
         let guard = self.move_lock.lock().await;
-        let current_inode = self.target.find(FileTarget::Path(from.clone())).await?.map(|entry| entry.inode());
+        let current_inode =
+            self.target.find(FileTarget::Path(from.clone())).await?.map(|entry| entry.inode());
         if current_inode != Some(inode) {
             return Ok(());
         }
-        let result =
-            self.target.rename(MoveName { from: from.clone(), to, replaces: false, expected: Some(inode) }).await;
+        let result = self
+            .target
+            .rename(MoveName { from: from.clone(), to, replaces: false, expected: Some(inode) })
+            .await;
         drop(guard);
 
-        // The paths below a directory can become too long in the work directory. If the goal lacks that directory, only its entries need to be saved.
+        // The paths below a directory can become too long in the work directory. If the goal lacks
+        // that directory, only its entries need to be saved.
         let Err(error) = result else { return Ok(()) };
-        let is_too_long = matches!(error, ClientError::Refused(Refusal::TooDeep | Refusal::NameTooLong));
+        let is_too_long =
+            matches!(error, ClientError::Refused(Refusal::TooDeep | Refusal::NameTooLong));
         if is_too_long && self.is_deleted_at_source(inode).await? {
             return self.dismantle_directory(from, inode).await;
         }
@@ -464,8 +512,17 @@ impl<'p> Walk<'p> {
     }
 
     /// Moves a directory's entries aside one by one, and then removes the directory.
-    async fn dismantle_directory(&self, path: &FilePath, inode: InodeId) -> Result<(), MirrorError> {
-        let request = ListLevel { start: inode, prefix: NameBytes::default(), after: None, limit: DELETED_AT_ONCE };
+    async fn dismantle_directory(
+        &self,
+        path: &FilePath,
+        inode: InodeId,
+    ) -> Result<(), MirrorError> {
+        let request = ListLevel {
+            start: inode,
+            prefix: NameBytes::default(),
+            after: None,
+            limit: DELETED_AT_ONCE,
+        };
 
         loop {
             let entries = self.target.list_level_page(&request).await?.entries;
@@ -489,7 +546,9 @@ impl<'p> Walk<'p> {
         let Some(trace) = self.target.trace(in_checkpoint).await? else { return Ok(false) };
         let name = FileName::new(trace.name.without_slash()).map_err(ClientError::from)?;
         let base_root = Revision { commit: common.base, ..self.plan.goal_root };
-        let Some(original) = self.find_at_source(base_root, Some(name)).await? else { return Ok(true) };
+        let Some(original) = self.find_at_source(base_root, Some(name)).await? else {
+            return Ok(true);
+        };
 
         let in_goal = Revision { inode: original.inode(), ..self.plan.goal_root };
         Ok(self.source.trace(in_goal).await.map_err(MirrorError::Source)?.is_none())
@@ -497,10 +556,13 @@ impl<'p> Walk<'p> {
 
     /// Moves a directory from wherever it is now to `to`.
     ///
-    /// This cannot form a cycle, because all directories above `to` are already at their final paths.
+    /// This cannot form a cycle, because all directories above `to` are already at their final
+    /// paths.
     async fn move_directory(&self, inode: InodeId, to: FilePath) -> Result<(), MirrorError> {
         let _guard = self.move_lock.lock().await;
-        let Some(ListEntry::Directory(directory)) = self.target.find(FileTarget::Inode(inode)).await? else {
+        let Some(ListEntry::Directory(directory)) =
+            self.target.find(FileTarget::Inode(inode)).await?
+        else {
             return Err(MirrorError::Differs);
         };
 
@@ -512,10 +574,12 @@ impl<'p> Walk<'p> {
 
     /// Gives a directory the attributes of its original, unless it already has them.
     ///
-    /// This runs after the directory's last step, because changing an entry changes the directory's mtime.
+    /// This runs after the directory's last step, because changing an entry changes the directory's
+    /// mtime.
     async fn finish_directory(&self, directory: &PlacedDirectory) -> Result<(), MirrorError> {
         let original = &directory.original;
-        if let Some(ListEntry::Directory(copy)) = self.target.find(FileTarget::Inode(directory.live_inode)).await?
+        if let Some(ListEntry::Directory(copy)) =
+            self.target.find(FileTarget::Inode(directory.live_inode)).await?
             && copy.attributes == original.attributes
             && copy.extended == original.extended
             && copy.is_kept == original.is_kept
@@ -541,8 +605,12 @@ impl<'p> Walk<'p> {
     /// Creates the work directory if necessary, and returns the path of `name` in it.
     pub async fn make_work_path(&self, name: String) -> Result<FilePath, ClientError> {
         let create = async || {
-            let attributes = FileAttributes { mode: Some(0o700.into()), ..self.plan.goal.time.into() };
-            self.target.make_directory(self.work_directory_path()?, attributes).await.map(|directory| directory.inode)
+            let attributes =
+                FileAttributes { mode: Some(0o700.into()), ..self.plan.goal.time.into() };
+            self.target
+                .make_directory(self.work_directory_path()?, attributes)
+                .await
+                .map(|directory| directory.inode)
         };
         let directory = *self.work_directory.get_or_try_init(create).await?;
 
@@ -567,7 +635,12 @@ impl<'p> Walk<'p> {
 
     /// Moves a directory and everything below it to the trash.
     async fn remove_recursively(&self, path: FilePath, inode: InodeId) -> Result<(), ClientError> {
-        let request = ListLevel { start: inode, prefix: NameBytes::default(), after: None, limit: DELETED_AT_ONCE };
+        let request = ListLevel {
+            start: inode,
+            prefix: NameBytes::default(),
+            after: None,
+            limit: DELETED_AT_ONCE,
+        };
 
         loop {
             let entries = self.target.list_level_page(&request).await?.entries;
@@ -594,14 +667,23 @@ impl<'p> Walk<'p> {
 
 impl Tree {
     /// Returns an inode's path, last commit and digests in a snapshot, if it exists there.
-    pub(crate) async fn trace(&self, revision: Revision) -> Result<Option<TracedInode>, ClientError> {
-        self.client.leader.ask(&TraceInode { revision }, Subject::File(&FileTarget::Revision(revision))).await
+    pub(crate) async fn trace(
+        &self,
+        revision: Revision,
+    ) -> Result<Option<TracedInode>, ClientError> {
+        self.client
+            .leader
+            .ask(&TraceInode { revision }, Subject::File(&FileTarget::Revision(revision)))
+            .await
     }
 
     /// Sets the attributes and digests of an inode in a mirror target.
     ///
     /// This tree must use the session that owns the round.
-    pub(crate) async fn set_mirrored_facts(&self, facts: SetMirroredFacts) -> Result<(), ClientError> {
+    pub(crate) async fn set_mirrored_facts(
+        &self,
+        facts: SetMirroredFacts,
+    ) -> Result<(), ClientError> {
         let target = FileTarget::Inode(facts.inode);
         self.ask_once(facts, Subject::File(&target)).await
     }
@@ -609,7 +691,10 @@ impl Tree {
 
 /// Makes a step in `directory` from each action.
 fn steps_in(directory: &Arc<PlacedDirectory>, actions: Vec<StepAction>) -> Vec<WalkStep> {
-    actions.into_iter().map(|action| WalkStep { directory: Arc::clone(directory), action }).collect()
+    actions
+        .into_iter()
+        .map(|action| WalkStep { directory: Arc::clone(directory), action })
+        .collect()
 }
 
 fn is_directory(entry: &ListEntry) -> bool {
@@ -617,7 +702,8 @@ fn is_directory(entry: &ListEntry) -> bool {
 }
 
 fn name_of(entry: &ListEntry) -> FileName {
-    let (ListEntry::File(FileInfo { name, .. }) | ListEntry::Directory(DirectoryInfo { name, .. })) = entry;
+    let (ListEntry::File(FileInfo { name, .. }) | ListEntry::Directory(DirectoryInfo { name, .. })) =
+        entry;
     name.clone()
 }
 

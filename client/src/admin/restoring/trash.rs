@@ -27,13 +27,21 @@ impl Tree {
     pub async fn purge_all(&self, selections: &[Selection]) -> Result<Purged, ClientError> {
         let mut totals = Purged::default();
         for selection in selections {
-            // Skip a name without trash items. Purging it needs rights on its parent, which the owner of a directory of that name may lack.
-            if selection.is_file() && TrashListing::new(self, selection.text(), true).next().await?.is_none() {
+            // Skip a name without trash items. Purging it needs rights on its parent, which the
+            // owner of a directory of that name may lack.
+            if selection.is_file()
+                && TrashListing::new(self, selection.text(), true).next().await?.is_none()
+            {
                 continue;
             }
 
-            let Purged { files, bytes, more } = self.purge(selection.text(), selection.is_file()).await?;
-            totals = Purged { files: totals.files + files, bytes: totals.bytes.saturating_add(bytes), more };
+            let Purged { files, bytes, more } =
+                self.purge(selection.text(), selection.is_file()).await?;
+            totals = Purged {
+                files: totals.files + files,
+                bytes: totals.bytes.saturating_add(bytes),
+                more,
+            };
         }
 
         Ok(totals)
@@ -42,11 +50,16 @@ impl Tree {
     /// Returns true if the last deletion at `name` was of a file, not inside a directory.
     ///
     /// Deletions that are older than `since` are ignored.
-    pub async fn was_file_deleted_last(&self, name: &FileName, since: Option<Duration>) -> Result<bool, ClientError> {
+    pub async fn was_file_deleted_last(
+        &self,
+        name: &FileName,
+        since: Option<Duration>,
+    ) -> Result<bool, ClientError> {
         let last_deletion = async |mut trash: TrashListing<'_>| {
             let mut last_number = None;
             while let Some(DeletedFile { reason, removed_ms, number, .. }) = trash.next().await? {
-                let is_recent = since.is_none_or(|since| Duration::from_millis(removed_ms) <= since);
+                let is_recent =
+                    since.is_none_or(|since| Duration::from_millis(removed_ms) <= since);
                 if reason == RemovalReason::Deleted && is_recent {
                     last_number = last_number.max(Some(number));
                 }
@@ -59,7 +72,8 @@ impl Tree {
             return Ok(false);
         }
 
-        let directory_deletion = last_deletion(TrashListing::new(self, name.prefix(), false)).await?;
+        let directory_deletion =
+            last_deletion(TrashListing::new(self, name.prefix(), false)).await?;
         Ok(file_deletion > directory_deletion)
     }
 }

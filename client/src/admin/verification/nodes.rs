@@ -1,6 +1,8 @@
 //! Asks storage nodes to check their replicas, a few requests per node at a time.
 //!
-//! Requests to an unresponsive node are retried for a while. After that, the node is skipped, so that it does not delay the checks of other nodes. From time to time, one request probes whether it is back.
+//! Requests to an unresponsive node are retried for a while. After that, the node is skipped, so
+//! that it does not delay the checks of other nodes. From time to time, one request probes whether
+//! it is back.
 
 use crate::files::context::ClientContext;
 use dfs_core::id::{NodeId, Role};
@@ -37,7 +39,8 @@ impl CheckingNodes {
     /// Asks a node to check replicas of `bytes` bytes in total. Returns their states in order.
     ///
     /// # Errors
-    /// The node did not respond for [`read_timeout`](crate::ClientSettings::read_timeout), or refused the request.
+    /// The node did not respond for [`read_timeout`](crate::ClientSettings::read_timeout), or
+    /// refused the request.
     pub(super) async fn check(
         &self,
         client: &ClientContext,
@@ -93,13 +96,16 @@ async fn ask(
     request: &CheckCopies,
     bytes: u32,
 ) -> Result<Vec<CopyState>, CallError> {
-    let destination = Destination { address: address.address, role: Role::Storage, node: Some(address.node) };
+    let destination =
+        Destination { address: address.address, role: Role::Storage, node: Some(address.node) };
     let read_time = Duration::from_secs((bytes / DISK_BYTES_PER_SECOND_MIN).into());
     let stall_timeout = client.settings.stall_timeout;
     let deadline = Instant::now() + client.settings.operation_timeout + read_time;
 
-    let mut exchange =
-        client.peers.open_patiently(&destination, ConnectionClass::Control, request, stall_timeout, deadline).await?;
+    let mut exchange = client
+        .peers
+        .open_patiently(&destination, ConnectionClass::Control, request, stall_timeout, deadline)
+        .await?;
     exchange.finish().await?;
     let CheckedCopies { states } = exchange.receive_message().await?;
 

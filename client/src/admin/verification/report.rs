@@ -208,7 +208,10 @@ pub(super) struct CheckedHolder {
 
 impl CheckedHolder {
     fn missing_slots(&self) -> impl Iterator<Item = u32> {
-        self.states.iter().filter(|(_, state)| *state == Some(CopyState::Missing)).map(|(slot, _)| *slot)
+        self.states
+            .iter()
+            .filter(|(_, state)| *state == Some(CopyState::Missing))
+            .map(|(slot, _)| *slot)
     }
 
     pub(super) fn has_missing(&self) -> bool {
@@ -218,10 +221,15 @@ impl CheckedHolder {
     /// Returns true if the only problems are missing replicas that have moved elsewhere.
     ///
     /// A replica has moved if `new_group` lists enough holders of its chunk, but not this node.
-    pub(super) fn is_explained_by_moves(&self, new_group: &GroupLocations, replication: u8) -> bool {
+    pub(super) fn is_explained_by_moves(
+        &self,
+        new_group: &GroupLocations,
+        replication: u8,
+    ) -> bool {
         let has_moved = |slot: u32| {
             let mut holders = new_group.holders.iter().filter(|holder| holder.held.has(slot));
-            holders.clone().count() >= usize::from(replication) && holders.all(|holder| holder.node != self.node)
+            holders.clone().count() >= usize::from(replication)
+                && holders.all(|holder| holder.node != self.node)
         };
 
         self.states.iter().all(|(slot, state)| match state {
@@ -247,18 +255,27 @@ impl GroupReplies<'_> {
                 return false;
             }
             let holders = new_group.holders_beside(chunk);
-            holders.iter().any(|holder| holder.node == node && holder.worth_trying().has(chunk.slot()))
+            holders
+                .iter()
+                .any(|holder| holder.node == node && holder.worth_trying().has(chunk.slot()))
         };
 
-        self.holders.iter().any(|holder| holder.missing_slots().any(|slot| is_listed(holder.node, slot)))
+        self.holders
+            .iter()
+            .any(|holder| holder.missing_slots().any(|slot| is_listed(holder.node, slot)))
     }
 
     /// Returns true if `node` has a replica of `chunk` that is intact or was not checked.
     fn may_be_intact(&self, chunk: ChunkIndex, node: NodeId) -> bool {
-        let mut states = self.holders.iter().filter(|holder| holder.node == node).flat_map(|holder| &holder.states);
+        let mut states = self
+            .holders
+            .iter()
+            .filter(|holder| holder.node == node)
+            .flat_map(|holder| &holder.states);
         let Some((_, state)) = states.find(|(slot, _)| *slot == chunk.slot()) else { return false };
 
-        let expected_checksum = self.locations.chunks.get(chunk.slot() as usize).map(|chunk| chunk.checksum);
+        let expected_checksum =
+            self.locations.chunks.get(chunk.slot() as usize).map(|chunk| chunk.checksum);
         match state {
             Some(CopyState::Intact { checksum }) => Some(*checksum) == expected_checksum,
             Some(CopyState::Damaged | CopyState::Missing) => false,
@@ -281,7 +298,8 @@ pub(super) struct CheckedGroup {
 impl CheckedGroup {
     /// Compares the nodes' replies with the metadata.
     ///
-    /// Each chunk should have `replication` replicas. `length` returns the length of the chunk in a slot of the group.
+    /// Each chunk should have `replication` replicas. `length` returns the length of the chunk in a
+    /// slot of the group.
     pub(super) fn new(
         group: &GroupLocations,
         replication: u8,
@@ -296,9 +314,12 @@ impl CheckedGroup {
         for CheckedHolder { node, states, .. } in holders {
             let mut counts = CopyCounts::default();
             for (slot, state) in states {
-                let expected_checksum = group.chunks.get(*slot as usize).map(|chunk| chunk.checksum);
+                let expected_checksum =
+                    group.chunks.get(*slot as usize).map(|chunk| chunk.checksum);
                 match state {
-                    Some(CopyState::Intact { checksum }) if Some(*checksum) == expected_checksum => {
+                    Some(CopyState::Intact { checksum })
+                        if Some(*checksum) == expected_checksum =>
+                    {
                         counts.intact += 1;
                         counts.intact_bytes += u64::from(length(*slot));
                         survivors = survivors.union(ChunkMask::of(*slot));
@@ -314,9 +335,11 @@ impl CheckedGroup {
             nodes.push((*node, counts));
         }
 
-        let recorded_replicas = |slot: u32| group.holders.iter().filter(|holder| holder.held.has(slot)).count();
-        let shortfalls =
-            slots.clone().map(|slot| usize::from(replication).saturating_sub(recorded_replicas(slot)) as u64);
+        let recorded_replicas =
+            |slot: u32| group.holders.iter().filter(|holder| holder.held.has(slot)).count();
+        let shortfalls = slots
+            .clone()
+            .map(|slot| usize::from(replication).saturating_sub(recorded_replicas(slot)) as u64);
 
         CheckedGroup {
             chunks: group.chunks.len() as u64,
@@ -346,11 +369,16 @@ impl CheckedGroup {
             let length = |slot| shape.chunk_length(replies.locations.group.chunk(slot));
             CheckedGroup::new(replies.locations, replication, &replies.holders, length)
         };
-        let data_summary = summarize(data, if stage == CodingStage::Coded { 1 } else { replication });
+        let data_summary =
+            summarize(data, if stage == CodingStage::Coded { 1 } else { replication });
         let parity_summary = summarize(parity, if stage == CodingStage::Leaving { 0 } else { 1 });
 
         let may_be_intact = |chunk: ChunkIndex, node: NodeId| {
-            if chunk.group().is_parity() { parity.may_be_intact(chunk, node) } else { data.may_be_intact(chunk, node) }
+            if chunk.group().is_parity() {
+                parity.may_be_intact(chunk, node)
+            } else {
+                data.may_be_intact(chunk, node)
+            }
         };
         let lost_chunks = (0..shape.data_chunks())
             .map(|slot| data.locations.group.chunk(slot))
@@ -362,7 +390,11 @@ impl CheckedGroup {
             lost_chunks: if is_given_up { 0 } else { lost_chunks },
             given_up_chunks: if is_given_up { lost_chunks } else { 0 },
             copies_to_make: data_summary.copies_to_make + parity_summary.copies_to_make,
-            nodes: if is_loss_accepted { Vec::new() } else { [data_summary.nodes, parity_summary.nodes].concat() },
+            nodes: if is_loss_accepted {
+                Vec::new()
+            } else {
+                [data_summary.nodes, parity_summary.nodes].concat()
+            },
             ..data_summary
         }
     }
@@ -391,9 +423,15 @@ impl CheckedGroup {
     }
 
     pub(super) fn problems(&self) -> CopyProblems {
-        let mut problems = CopyProblems { lost_chunks: self.lost_chunks, ..CopyProblems::default() };
+        let mut problems =
+            CopyProblems { lost_chunks: self.lost_chunks, ..CopyProblems::default() };
         for (_, CopyCounts { damaged, missing, unchecked, .. }) in &self.nodes {
-            problems.add(&CopyProblems { damaged: *damaged, missing: *missing, unchecked: *unchecked, lost_chunks: 0 });
+            problems.add(&CopyProblems {
+                damaged: *damaged,
+                missing: *missing,
+                unchecked: *unchecked,
+                lost_chunks: 0,
+            });
         }
         problems
     }
@@ -410,7 +448,8 @@ mod tests {
 
     /// Checks a group of 100-byte chunks, which should have two replicas each.
     ///
-    /// `nodes` has a row for each node and a column for each chunk. The metadata lists only the replicas of the first chunk.
+    /// `nodes` has a row for each node and a column for each chunk. The metadata lists only the
+    /// replicas of the first chunk.
     fn checked<const N: usize>(nodes: &[[Option<CopyState>; N]]) -> CheckedGroup {
         let recorded_holder = |(node, _)| GroupHolder {
             node: NodeId(node),
@@ -437,12 +476,20 @@ mod tests {
     #[test]
     fn copies_are_counted_by_their_state_and_node() {
         let other = Some(CopyState::Intact { checksum: Digest([2; 32]) });
-        let group = checked(&[[GOOD, GOOD, Some(CopyState::Damaged)], [other, Some(CopyState::Missing), GOOD]]);
+        let group = checked(&[
+            [GOOD, GOOD, Some(CopyState::Damaged)],
+            [other, Some(CopyState::Missing), GOOD],
+        ]);
 
-        let first = CopyCounts { intact: 2, intact_bytes: 200, damaged: 1, ..CopyCounts::default() };
-        let second = CopyCounts { intact: 1, intact_bytes: 100, damaged: 1, missing: 1, unchecked: 0 };
+        let first =
+            CopyCounts { intact: 2, intact_bytes: 200, damaged: 1, ..CopyCounts::default() };
+        let second =
+            CopyCounts { intact: 1, intact_bytes: 100, damaged: 1, missing: 1, unchecked: 0 };
         assert_eq!(group.nodes, [(NodeId(1), first), (NodeId(2), second)]);
-        assert_eq!((group.chunks, group.bytes, group.lost_chunks, group.copies_to_make), (3, 300, 0, 4));
+        assert_eq!(
+            (group.chunks, group.bytes, group.lost_chunks, group.copies_to_make),
+            (3, 300, 0, 4)
+        );
         assert_eq!(second.checked(), 3);
     }
 
@@ -450,8 +497,10 @@ mod tests {
     fn a_chunk_is_lost_only_if_every_copy_was_checked_and_none_is_intact() {
         let damaged = Some(CopyState::Damaged);
         let missing = Some(CopyState::Missing);
-        let group =
-            checked(&[[damaged, damaged, missing, GOOD], [missing, None, Some(CopyState::Unreadable), damaged]]);
+        let group = checked(&[
+            [damaged, damaged, missing, GOOD],
+            [missing, None, Some(CopyState::Unreadable), damaged],
+        ]);
 
         assert_eq!(group.lost_chunks, 1);
         assert_eq!(group.nodes[1].1.unchecked, 2);
@@ -470,7 +519,10 @@ mod tests {
         }
 
         let report = verification.report();
-        assert_eq!((report.files, report.affected_files, report.affected.len()), (3000, 1000, 1000));
+        assert_eq!(
+            (report.files, report.affected_files, report.affected.len()),
+            (3000, 1000, 1000)
+        );
         let problems = CopyProblems { damaged: 1, lost_chunks: 1, ..CopyProblems::default() };
         assert_eq!(report.affected[0].problems, problems);
     }

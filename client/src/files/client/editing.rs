@@ -13,11 +13,17 @@ use std::sync::Arc;
 impl Client {
     /// Makes the bytes of `source` durable, without changing any file yet.
     ///
-    /// Use it to implement [`FileChange::stage`](crate::FileChange::stage). An empty source needs no request.
+    /// Use it to implement [`FileChange::stage`](crate::FileChange::stage). An empty source needs
+    /// no request.
     ///
     /// # Errors
-    /// The source cannot be read, too few storage nodes are available, or a commit for the target is certain to fail.
-    pub async fn stage(&self, source: impl Source, request: StageRequest<'_>) -> Result<StagedUpload, ClientError> {
+    /// The source cannot be read, too few storage nodes are available, or a commit for the target
+    /// is certain to fail.
+    pub async fn stage(
+        &self,
+        source: impl Source,
+        request: StageRequest<'_>,
+    ) -> Result<StagedUpload, ClientError> {
         upload::stage(&self.context, source, request).await
     }
 
@@ -49,7 +55,8 @@ impl Client {
 
     /// Like [`Client::read_revision`], but saves a request by reusing known chunk locations.
     ///
-    /// Pass the locations from [`Tree::open`](crate::Tree::open). If they are empty or outdated, they are requested again.
+    /// Pass the locations from [`Tree::open`](crate::Tree::open). If they are empty or outdated,
+    /// they are requested again.
     #[must_use]
     pub fn read_located(
         &self,
@@ -78,7 +85,8 @@ impl Client {
 
     /// Merges a file's extents, so that it reads faster and uses less space.
     ///
-    /// The file's bytes, revision and times do not change. While the file is being written, the merge throttles itself. It ends early if the file is replaced or deleted.
+    /// The file's bytes, revision and times do not change. While the file is being written, the
+    /// merge throttles itself. It ends early if the file is replaced or deleted.
     ///
     /// # Errors
     /// Bytes cannot be read or stored. Another call continues the merge.

@@ -1,7 +1,7 @@
 //! Compares reads of the same bytes from several replicas: a pure state machine.
 //!
-//! If the client's own link is slow, all reads are late, and each one slows down the others. So when reads have run side by
-//! side for a while, only the one that will finish first continues.
+//! If the client's own link is slow, all reads are late, and each one slows down the others. So
+//! when reads have run side by side for a while, only the one that will finish first continues.
 
 use dfs_core::id::NodeId;
 use std::collections::BTreeMap;
@@ -27,7 +27,12 @@ pub(super) struct Comparison {
 
 impl Comparison {
     /// Returns the node whose read of `length` bytes should continue alone, once that is known.
-    pub(super) fn winner(&mut self, now: Instant, length: u32, received: ReceivedBytes) -> Option<NodeId> {
+    pub(super) fn winner(
+        &mut self,
+        now: Instant,
+        length: u32,
+        received: ReceivedBytes,
+    ) -> Option<NodeId> {
         let are_same_reads = received.keys().eq(self.before.keys());
         if are_same_reads && self.ends.is_none_or(|ends| now < ends) {
             return None;
@@ -45,7 +50,8 @@ impl Comparison {
         let estimates = received.iter().filter_map(|(node, bytes)| {
             let bytes_per_interval = bytes.checked_sub(*self.before.get(node)?)?;
             let remaining_bytes = u64::from(length.saturating_sub(*bytes));
-            let remaining_intervals = (remaining_bytes << FRACTION_BITS).checked_div(bytes_per_interval.into())?;
+            let remaining_intervals =
+                (remaining_bytes << FRACTION_BITS).checked_div(bytes_per_interval.into())?;
             Some((remaining_intervals, *node))
         });
 

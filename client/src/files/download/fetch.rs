@@ -1,12 +1,14 @@
 //! Reads a part of one chunk from the replica that delivers correct bytes first (hedged reads).
 //!
-//! [`Race`] decides which replicas are read. If a read fails, another replica is tried. If a read is late, the next
-//! replica is read too; the first one to deliver wins, and the other reads are cancelled. If all replicas fail, the
-//! client asks the metadata leader again where the chunk is, because a repair may have moved it. If several reads make
-//! progress, a [comparison](super::comparison) keeps the best one. An erasure-coded chunk can also be [decoded](super::stripe) from its stripe.
+//! [`Race`] decides which replicas are read. If a read fails, another replica is tried. If a read
+//! is late, the next replica is read too; the first one to deliver wins, and the other reads are
+//! cancelled. If all replicas fail, the client asks the metadata leader again where the chunk is,
+//! because a repair may have moved it. If several reads make progress, a
+//! [comparison](super::comparison) keeps the best one. An erasure-coded chunk can also be
+//! [decoded](super::stripe) from its stripe.
 //!
-//! Each additional read needs memory from the budget of the transfer. If none is free, the read that has made no
-//! progress for the longest time is aborted, and the new read uses its memory.
+//! Each additional read needs memory from the budget of the transfer. If none is free, the read
+//! that has made no progress for the longest time is aborted, and the new read uses its memory.
 
 use super::comparison::Comparison;
 use super::locations::{Location, Locations, STRIPE};
@@ -76,7 +78,8 @@ type Failures = BTreeMap<NodeId, TransferFailure>;
 
 /// Reads a part of a chunk from any replica.
 ///
-/// The caller must have reserved memory for one read. Additional reads reserve their memory in `budget`.
+/// The caller must have reserved memory for one read. Additional reads reserve their memory in
+/// `budget`.
 pub(super) async fn fetch_part(
     client: &ClientContext,
     target: ReadTarget,
@@ -103,7 +106,8 @@ pub(super) async fn fetch_part(
             return Ok(bytes);
         }
 
-        let is_hopeless = failures.values().all(is_permanent) || stopwatch.elapsed() >= client.settings.read_timeout;
+        let is_hopeless = failures.values().all(is_permanent)
+            || stopwatch.elapsed() >= client.settings.read_timeout;
         if round >= ROUNDS_MIN && is_hopeless {
             break;
         }
@@ -116,7 +120,10 @@ pub(super) async fn fetch_part(
 
     // List only real storage nodes in the error.
     failures.remove(&STRIPE);
-    Err(ClientError::ChunkUnreadable { chunk: location.chunk, attempts: failures.into_iter().collect() })
+    Err(ClientError::ChunkUnreadable {
+        chunk: location.chunk,
+        attempts: failures.into_iter().collect(),
+    })
 }
 
 /// Races the replicas of a chunk. Returns the winner's bytes, or `None` if all fail.
@@ -130,8 +137,11 @@ async fn race_once(
     let length = target.blocks().length;
     let base_patience = client.hedging.begin_read(length);
     let delay = link_delay(client, location);
-    let patience =
-        ReadPatience { stall: base_patience.stall + delay, total: base_patience.total + delay, ..base_patience };
+    let patience = ReadPatience {
+        stall: base_patience.stall + delay,
+        total: base_patience.total + delay,
+        ..base_patience
+    };
 
     let mut race = Race::new(&location.replicas, patience, client.settings.read_patience + delay);
     let stopwatch = client.world.scope.stopwatch();
@@ -147,7 +157,8 @@ async fn race_once(
         report_progress(&mut race, &running);
 
         // Once the comparison has found the best read, abort the others.
-        let received = running.iter().map(|(node, read)| (*node, read.progress.received())).collect();
+        let received =
+            running.iter().map(|(node, read)| (*node, read.progress.received())).collect();
         if let Some(winner) = comparison.winner(now, length, received) {
             for (_, loser) in running.extract_if(.., |node, _| *node != winner) {
                 loser.abort_handle.abort();
@@ -160,10 +171,16 @@ async fn race_once(
         let may_add = |reason, late_nodes: &[NodeId], next_node: NodeId| match reason {
             ExtraRead::Hedge => {
                 reserve_memory(running.len(), &mut extra_memory, budget, length)
-                    && (is_healthier(&client.peer_health.ranks(), late_nodes, next_node) || client.hedging.spend())
+                    && (is_healthier(&client.peer_health.ranks(), late_nodes, next_node)
+                        || client.hedging.spend())
             }
-            // Other nodes respond quickly, so the client's link is not congested and rescues need not take turns.
-            ExtraRead::Rescue if client.peer_health.others_serve_within(late_nodes, client.settings.read_patience) => {
+            // Other nodes respond quickly, so the client's link is not congested and rescues need
+            // not take turns.
+            ExtraRead::Rescue
+                if client
+                    .peer_health
+                    .others_serve_within(late_nodes, client.settings.read_patience) =>
+            {
                 true
             }
             ExtraRead::Rescue => {
@@ -179,7 +196,8 @@ async fn race_once(
             RaceStep::Start(replica) => {
                 // If no memory is free, abort the least active read and use its memory.
                 if !reserve_memory(running.len(), &mut extra_memory, budget, length)
-                    && let Some((node, read)) = race.least_active().and_then(|node| running.remove_entry(&node))
+                    && let Some((node, read)) =
+                        race.least_active().and_then(|node| running.remove_entry(&node))
                 {
                     read.abort_handle.abort();
                     race.handle_aborted(node);
@@ -188,10 +206,15 @@ async fn race_once(
 
                 let progress = Arc::new(ReadProgress::new(stopwatch.clone()));
                 let (abort_handle, registration) = AbortHandle::new_pair();
-                running.insert(replica.node, ReadHandle { progress: Arc::clone(&progress), abort_handle });
+                running.insert(
+                    replica.node,
+                    ReadHandle { progress: Arc::clone(&progress), abort_handle },
+                );
 
                 let reading = async move {
-                    let outcome = read_or_decode(client, target, location, replica, progress, patience.stall).await;
+                    let outcome =
+                        read_or_decode(client, target, location, replica, progress, patience.stall)
+                            .await;
                     (replica.node, outcome)
                 };
                 reads.push(Abortable::new(Box::pin(reading), registration));
@@ -214,7 +237,8 @@ async fn race_once(
                 report_progress(&mut race, &running);
                 for slow_node in race.overtaken_by(node, now) {
                     tracing::debug!(chunk = %location.chunk, node = %slow_node, by = %node, "another replica was faster");
-                    let has_sent_nothing = running.get(&slow_node).is_some_and(|read| read.progress.received() == 0);
+                    let has_sent_nothing =
+                        running.get(&slow_node).is_some_and(|read| read.progress.received() == 0);
                     record_overtaken(client, slow_node, node == STRIPE && has_sent_nothing);
                 }
 
@@ -252,10 +276,13 @@ async fn read_or_decode(
     let outcome = if replica.node == STRIPE
         && let Some(stripe) = &location.stripe
     {
-        let decoding = Box::pin(decode_part(client, target, location.checksum, stripe, &progress, patience));
+        let decoding =
+            Box::pin(decode_part(client, target, location.checksum, stripe, &progress, patience));
         decoding.await.map(|bytes| (bytes, None))
     } else {
-        read_replica(client, target, location, replica, progress).await.map(|(bytes, timing)| (bytes, Some(timing)))
+        read_replica(client, target, location, replica, progress)
+            .await
+            .map(|(bytes, timing)| (bytes, Some(timing)))
     };
 
     outcome.map_err(|failure| failure.explained(&stopwatch))
@@ -263,7 +290,8 @@ async fn read_or_decode(
 
 /// Records that another read was faster than the read from `node`.
 ///
-/// `is_silent` means that the node sent nothing while the client decoded the whole part. The node then counts as failed, so that reads of its other chunks start decoding immediately.
+/// `is_silent` means that the node sent nothing while the client decoded the whole part. The node
+/// then counts as failed, so that reads of its other chunks start decoding immediately.
 fn record_overtaken(client: &ClientContext, node: NodeId, is_silent: bool) {
     match node {
         STRIPE => {}
@@ -278,7 +306,11 @@ fn record_overtaken(client: &ClientContext, node: NodeId, is_silent: bool) {
 fn link_delay(client: &ClientContext, location: &Location) -> Duration {
     let round_trips = location.replicas.iter().filter_map(|replica| {
         let address = replica.readable?.address;
-        client.peers.round_trip(&Destination { address, role: Role::Storage, node: Some(replica.node) })
+        client.peers.round_trip(&Destination {
+            address,
+            role: Role::Storage,
+            node: Some(replica.node),
+        })
     });
 
     allowance(round_trips.min().unwrap_or_default())

@@ -102,7 +102,8 @@ impl Locations {
                 first: GroupIndex(first.0 + groups_located),
                 limit: count - groups_located,
             };
-            let page: GroupPage = client.leader.ask(&request, Subject::File(&FileTarget::Inode(inode))).await?;
+            let page: GroupPage =
+                client.leader.ask(&request, Subject::File(&FileTarget::Inode(inode))).await?;
             groups_located += u32::try_from(page.groups.len()).unwrap_or(u32::MAX);
             locations.add(&request, page)?;
         }
@@ -113,32 +114,43 @@ impl Locations {
     /// Adds a page of locations. Fails if the page does not match `request`.
     fn add(&mut self, request: &LocateGroups, page: GroupPage) -> Result<(), ClientError> {
         if page.groups.is_empty() || page.groups.len() > request.limit as usize {
-            return Err(ClientError::InvalidReply("a page of locations has too few or too many groups"));
+            return Err(ClientError::InvalidReply(
+                "a page of locations has too few or too many groups",
+            ));
         }
 
         for (group, expected) in page.groups.into_iter().zip(request.first.0..) {
             if group.group != GroupIndex(expected) {
-                return Err(ClientError::InvalidReply("a page of locations has other groups than requested"));
+                return Err(ClientError::InvalidReply(
+                    "a page of locations has other groups than requested",
+                ));
             }
             self.groups.insert(group.group, group);
         }
 
         let nodes = page.addresses.into_iter().zip(page.tokens);
-        self.nodes.extend(nodes.map(|(node, token)| (node.node, ReadableNode { address: node.address, token })));
+        self.nodes.extend(
+            nodes.map(|(node, token)| (node.node, ReadableNode { address: node.address, token })),
+        );
         Ok(())
     }
 
     /// Returns a chunk's location, or `None` if the leader has not sent it.
     ///
     /// Storage nodes that `ranks` lists as slow or failed come last.
-    pub(super) fn find(&self, index: ChunkIndex, ranks: &BTreeMap<NodeId, PeerRank>) -> Option<Location> {
+    pub(super) fn find(
+        &self,
+        index: ChunkIndex,
+        ranks: &BTreeMap<NodeId, PeerRank>,
+    ) -> Option<Location> {
         let group = self.groups.get(&index.group())?;
         let mut location = self.find_replicas(group, index, ranks)?;
         let Some(parity) = group.parity.as_ref().filter(|parity| parity.shape.is_sound()) else {
             return Some(location);
         };
 
-        // The chunk is erasure coded. Find the other shards of its stripe, and prefer shards on healthy nodes.
+        // The chunk is erasure coded. Find the other shards of its stripe, and prefer shards on
+        // healthy nodes.
         let (stripe, shard) = parity.shape.stripe_of(index);
         let mut others = Vec::new();
         for number in stripe.shards().filter(|number| *number != shard) {
@@ -152,8 +164,10 @@ impl Locations {
         others.sort_by_key(|other| other.location.replicas.first().map(rank));
 
         if others.len() >= stripe.shards_needed() {
-            // Rank decoding after slow nodes and before failed ones: its four reads cost more than one slow read, but less than a timeout.
-            let position = location.replicas.partition_point(|replica| rank(replica) < PeerRank::Failed);
+            // Rank decoding after slow nodes and before failed ones: its four reads cost more than
+            // one slow read, but less than a timeout.
+            let position =
+                location.replicas.partition_point(|replica| rank(replica) < PeerRank::Failed);
             location.replicas.insert(position, Replica { node: STRIPE, readable: None });
             location.stripe = Some(Box::new(StripeLocation { stripe, shard, others }));
         }
@@ -175,10 +189,18 @@ impl Locations {
         let record = chunks.get(index.slot() as usize)?;
 
         let nodes = order_replicas(group.blob.number, index, group.holders_beside(index), ranks);
-        let replicas =
-            nodes.into_iter().map(|node| Replica { node, readable: self.nodes.get(&node).copied() }).collect();
+        let replicas = nodes
+            .into_iter()
+            .map(|node| Replica { node, readable: self.nodes.get(&node).copied() })
+            .collect();
         let chunk = ChunkId { blob: group.blob, index };
-        Some(Location { chunk, epoch: record.epoch, checksum: record.checksum, replicas, stripe: None })
+        Some(Location {
+            chunk,
+            epoch: record.epoch,
+            checksum: record.checksum,
+            replicas,
+            stripe: None,
+        })
     }
 }
 
@@ -191,7 +213,8 @@ mod tests {
     use dfs_core::wire::NodeAddress;
     use dfs_core::wire::metadata::{ChunkLocation, GroupHolder};
 
-    /// Returns a page whose groups each have one chunk on nodes 1 and 2. Only node 1 has an address.
+    /// Returns a page whose groups each have one chunk on nodes 1 and 2. Only node 1 has an
+    /// address.
     fn page(groups: &[u32]) -> GroupPage {
         let address = ([127, 0, 0, 1], 7001).into();
         let locations = |group: &u32| GroupLocations {
@@ -221,7 +244,12 @@ mod tests {
     /// Treats a page of `groups` as the reply to a request for two groups from `first` on.
     fn add(first: u32, groups: &[u32]) -> Result<Locations, ClientError> {
         let mut locations = Locations { groups: BTreeMap::new(), nodes: BTreeMap::new() };
-        let request = LocateGroups { inode: InodeId(2), blob: BlobNumber(1), first: GroupIndex(first), limit: 2 };
+        let request = LocateGroups {
+            inode: InodeId(2),
+            blob: BlobNumber(1),
+            first: GroupIndex(first),
+            limit: 2,
+        };
         locations.add(&request, page(groups)).map(|()| locations)
     }
 
@@ -231,7 +259,12 @@ mod tests {
 
         let location = locations.find(GroupIndex(4).chunk(0), &BTreeMap::new()).unwrap();
         assert_eq!(location.replicas.len(), 2);
-        assert!(location.replicas.iter().all(|replica| replica.readable.is_some() == (replica.node == NodeId(1))));
+        assert!(
+            location
+                .replicas
+                .iter()
+                .all(|replica| replica.readable.is_some() == (replica.node == NodeId(1)))
+        );
 
         assert_eq!(locations.find(GroupIndex(4).chunk(1), &BTreeMap::new()), None);
         assert_eq!(locations.find(GroupIndex(5).chunk(0), &BTreeMap::new()), None);

@@ -1,7 +1,8 @@
 //! Finds out how much of a local copy of a file is correct.
 //!
-//! The copy, for example from an interrupted download, is read again. Each chunk is compared with the checksum that the
-//! metadata leader has for it. Where the file has a hole, the copy must have zeros.
+//! The copy, for example from an interrupted download, is read again. Each chunk is compared with
+//! the checksum that the metadata leader has for it. Where the file has a hole, the copy must have
+//! zeros.
 
 use super::locations::Locations;
 use super::revision::{FileRevision, list_page};
@@ -54,9 +55,15 @@ pub(crate) async fn verified_prefix(
 
     for segment in segments(&extents, FileSpan { offset: 0, length: file.size }) {
         let (blob, blob_size, chunk_size, span) = match segment {
-            Segment::Uploaded { blob, blob_size, chunk_size, span } => (blob, blob_size, chunk_size, span),
+            Segment::Uploaded { blob, blob_size, chunk_size, span } => {
+                (blob, blob_size, chunk_size, span)
+            }
             Segment::Hole(length) => {
-                let outcome = client.world.scope.blocking(move || (has_zeros(&mut copy, length), copy)).await?;
+                let outcome = client
+                    .world
+                    .scope
+                    .blocking(move || (has_zeros(&mut copy, length), copy))
+                    .await?;
                 let (Ok(true), rest) = outcome else { return Ok(verified_bytes) };
                 copy = rest;
 
@@ -76,12 +83,16 @@ pub(crate) async fn verified_prefix(
                 hasher: ChunkHasher::new(),
             });
             if (chunk.blob, chunk.index, chunk.hasher.length()) != (blob, part.index, part.offset) {
-                // Stop here: the file uses only a part of this chunk, but the checksum covers the whole chunk.
+                // Stop here: the file uses only a part of this chunk, but the checksum covers the
+                // whole chunk.
                 return Ok(verified_bytes);
             }
 
-            let outcome =
-                client.world.scope.blocking(move || (hash(&mut copy, chunk.hasher, part.length), copy)).await?;
+            let outcome = client
+                .world
+                .scope
+                .blocking(move || (hash(&mut copy, chunk.hasher, part.length), copy))
+                .await?;
             let (Some(hasher), rest) = outcome else { return Ok(verified_bytes) };
             copy = rest;
             position += u64::from(part.length);
@@ -95,14 +106,18 @@ pub(crate) async fn verified_prefix(
             let index = chunk_index(part.index)?;
             let number = index.0 / CHUNKS_PER_PAGE;
             let has_chunk = |page: &CachedPage| {
-                page.blob == blob && page.number == number && page.locations.find(index, &BTreeMap::new()).is_some()
+                page.blob == blob
+                    && page.number == number
+                    && page.locations.find(index, &BTreeMap::new()).is_some()
             };
             let locations = match cached_page.take() {
                 Some(page) if has_chunk(&page) => page.locations,
                 _ => {
                     let count = groups_in_page(chunk_size.chunk_count(blob_size), index.group());
                     match Locations::of(client, file.inode, blob, index.group(), count).await {
-                        // Either the revision is gone, and listing it fails, or a merge replaced the blob. After a merge, the download of the remaining bytes finds the new blob.
+                        // Either the revision is gone, and listing it fails, or a merge replaced
+                        // the blob. After a merge, the download of the remaining bytes finds the
+                        // new blob.
                         Err(ClientError::NotFound { .. }) => {
                             list_page(client, file.revision(), (0..1).into()).await?;
                             return Ok(verified_bytes);

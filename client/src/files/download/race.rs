@@ -1,9 +1,10 @@
 //! A pure state machine that decides which replicas of a chunk to read, and when.
 //!
-//! The race starts with one replica. If all running reads are late (they make no progress, or take far longer than
-//! recent reads), the next replica is read too, if the caller permits the extra load. If all reads make no progress for
-//! the maximum time, the next replica is read beyond the limit on extra reads, unless the caller's own link seems to be
-//! busy. If the only running read fails, the next replica is read at once.
+//! The race starts with one replica. If all running reads are late (they make no progress, or take
+//! far longer than recent reads), the next replica is read too, if the caller permits the extra
+//! load. If all reads make no progress for the maximum time, the next replica is read beyond the
+//! limit on extra reads, unless the caller's own link seems to be busy. If the only running read
+//! fails, the next replica is read at once.
 //!
 //! Deliberately absent: clocks, networks, and the limit on extra reads.
 
@@ -48,7 +49,8 @@ pub(super) struct Race {
     needs_replacement: bool,
     /// True once the caller has refused a hedge. The race does not ask again until a read fails.
     is_hedge_refused: bool,
-    /// True once the best of several reads was chosen. From then on, a read is late only if it makes no progress.
+    /// True once the best of several reads was chosen. From then on, a read is late only if it
+    /// makes no progress.
     is_decided: bool,
 }
 
@@ -88,14 +90,19 @@ impl Race {
 
     /// Returns what to do next.
     ///
-    /// If all running reads are late, the race asks `may_add` for permission to start another read. It passes the reason, the nodes of the late reads, and the next node.
+    /// If all running reads are late, the race asks `may_add` for permission to start another read.
+    /// It passes the reason, the nodes of the late reads, and the next node.
     pub(super) fn next_step(
         &mut self,
         now: Instant,
         mut may_add: impl FnMut(ExtraRead, &[NodeId], NodeId) -> bool,
     ) -> RaceStep {
         let Some(next) = self.waiting.front().copied() else {
-            return if self.running.is_empty() { RaceStep::AllFailed } else { RaceStep::Wait(None) };
+            return if self.running.is_empty() {
+                RaceStep::AllFailed
+            } else {
+                RaceStep::Wait(None)
+            };
         };
         if self.running.is_empty() {
             return self.begin(now);
@@ -132,7 +139,12 @@ impl Race {
     }
 
     /// Records when the read from `node` last made progress, and whether all its bytes arrived.
-    pub(super) fn handle_progress(&mut self, node: NodeId, last_progress: Instant, has_arrived: bool) {
+    pub(super) fn handle_progress(
+        &mut self,
+        node: NodeId,
+        last_progress: Instant,
+        has_arrived: bool,
+    ) {
         if let Some(read) = self.running.get_mut(&node) {
             read.last_progress = last_progress;
             read.has_arrived = has_arrived;
@@ -162,8 +174,10 @@ impl Race {
     pub(super) fn overtaken_by(&self, winner: NodeId, now: Instant) -> Vec<NodeId> {
         let Some(winning_read) = self.running.get(&winner) else { return Vec::new() };
 
-        let earlier_reads =
-            self.running.iter().filter(|(node, read)| **node != winner && read.started_at < winning_read.started_at);
+        let earlier_reads = self
+            .running
+            .iter()
+            .filter(|(node, read)| **node != winner && read.started_at < winning_read.started_at);
         earlier_reads
             .filter(|(_, read)| !read.has_arrived && now >= self.late_at(read))
             .map(|(node, _)| *node)
@@ -181,7 +195,10 @@ impl Race {
     /// Starts a read from the next untried replica.
     fn begin(&mut self, now: Instant) -> RaceStep {
         let Some(next) = self.waiting.pop_front() else { return RaceStep::AllFailed };
-        self.running.insert(next.node, RunningRead { started_at: now, last_progress: now, has_arrived: false });
+        self.running.insert(
+            next.node,
+            RunningRead { started_at: now, last_progress: now, has_arrived: false },
+        );
         self.needs_replacement = false;
         RaceStep::Start(next)
     }
@@ -189,21 +206,31 @@ impl Race {
     /// Returns when `read` becomes late enough to be hedged.
     fn late_at(&self, read: &RunningRead) -> Instant {
         let stall_deadline = read.last_progress + self.patience.stall;
-        if self.is_decided { stall_deadline } else { stall_deadline.min(read.started_at + self.patience.total) }
+        if self.is_decided {
+            stall_deadline
+        } else {
+            stall_deadline.min(read.started_at + self.patience.total)
+        }
     }
 
     /// Returns when `read` counts as stuck and should be rescued.
     ///
-    /// A read is stuck after `stall_max` without progress. If the usual duration of reads is known, a read is also stuck when it has taken too long in total.
+    /// A read is stuck after `stall_max` without progress. If the usual duration of reads is known,
+    /// a read is also stuck when it has taken too long in total.
     fn stuck_at(&self, read: &RunningRead) -> Instant {
         let stall_deadline = read.last_progress + self.stall_max;
         let total_deadline = read.started_at + self.patience.total.max(self.stall_max);
-        if self.patience.is_measured && !self.is_decided { stall_deadline.min(total_deadline) } else { stall_deadline }
+        if self.patience.is_measured && !self.is_decided {
+            stall_deadline.min(total_deadline)
+        } else {
+            stall_deadline
+        }
     }
 
     /// Returns the latest `deadline` of all running reads.
     ///
-    /// Returns `None` if no read is running, or if one has received all its bytes and will finish soon.
+    /// Returns `None` if no read is running, or if one has received all its bytes and will finish
+    /// soon.
     fn latest(&self, deadline: impl Fn(&Race, &RunningRead) -> Instant) -> Option<Instant> {
         if self.running.values().any(|read| read.has_arrived) {
             return None;
@@ -235,7 +262,11 @@ mod tests {
 
     /// Permits rescues, and fails the test if the race asks for a hedge.
     fn no_hedge_expected(reason: ExtraRead, _: &[NodeId], _: NodeId) -> bool {
-        assert_eq!(reason, ExtraRead::Rescue, "a hedge is asked for once, and only when all are late");
+        assert_eq!(
+            reason,
+            ExtraRead::Rescue,
+            "a hedge is asked for once, and only when all are late"
+        );
         true
     }
 
@@ -255,17 +286,29 @@ mod tests {
         let start = Instant::now();
 
         assert_eq!(race.next_step(start, no_hedge_expected), RaceStep::Start(replica(1)));
-        assert_eq!(race.next_step(start, no_hedge_expected), RaceStep::Wait(Some(start + milliseconds(100))));
+        assert_eq!(
+            race.next_step(start, no_hedge_expected),
+            RaceStep::Wait(Some(start + milliseconds(100)))
+        );
 
         race.handle_progress(NodeId(1), start + milliseconds(90), false);
         let now = start + milliseconds(100);
-        assert_eq!(race.next_step(now, no_hedge_expected), RaceStep::Wait(Some(start + milliseconds(190))));
+        assert_eq!(
+            race.next_step(now, no_hedge_expected),
+            RaceStep::Wait(Some(start + milliseconds(190)))
+        );
 
         // A read that makes progress but takes far too long is also late.
         race.handle_progress(NodeId(1), start + milliseconds(290), false);
         let now = start + milliseconds(299);
-        assert_eq!(race.next_step(now, no_hedge_expected), RaceStep::Wait(Some(start + milliseconds(300))));
-        assert_eq!(race.next_step(start + milliseconds(300), permit_all), RaceStep::Start(replica(2)));
+        assert_eq!(
+            race.next_step(now, no_hedge_expected),
+            RaceStep::Wait(Some(start + milliseconds(300)))
+        );
+        assert_eq!(
+            race.next_step(start + milliseconds(300), permit_all),
+            RaceStep::Start(replica(2))
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -282,7 +325,10 @@ mod tests {
         assert_eq!(step, RaceStep::Start(replica(2)));
 
         // The second read has a time limit of its own.
-        assert_eq!(race.next_step(late, no_hedge_expected), RaceStep::Wait(Some(late + milliseconds(100))));
+        assert_eq!(
+            race.next_step(late, no_hedge_expected),
+            RaceStep::Wait(Some(late + milliseconds(100)))
+        );
 
         let now = late + milliseconds(50);
         race.handle_progress(NodeId(2), now, true);
@@ -300,12 +346,21 @@ mod tests {
         assert_eq!(race.next_step(late, rescue_only), RaceStep::Wait(Some(start + STALL_MAX)));
 
         // The caller is not asked again.
-        assert_eq!(race.next_step(late + milliseconds(9), no_hedge_expected), RaceStep::Wait(Some(start + STALL_MAX)));
+        assert_eq!(
+            race.next_step(late + milliseconds(9), no_hedge_expected),
+            RaceStep::Wait(Some(start + STALL_MAX))
+        );
         assert_eq!(race.least_active(), Some(NodeId(1)));
 
         let retry_at = start + STALL_MAX + RETRY_INTERVAL;
-        assert_eq!(race.next_step(start + STALL_MAX, |_, _, _| false), RaceStep::Wait(Some(retry_at)));
-        assert_eq!(race.next_step(start + STALL_MAX, no_hedge_expected), RaceStep::Start(replica(2)));
+        assert_eq!(
+            race.next_step(start + STALL_MAX, |_, _, _| false),
+            RaceStep::Wait(Some(retry_at))
+        );
+        assert_eq!(
+            race.next_step(start + STALL_MAX, no_hedge_expected),
+            RaceStep::Start(replica(2))
+        );
         assert_eq!(race.next_step(start + STALL_MAX, no_hedge_expected), RaceStep::Wait(None));
     }
 
@@ -323,7 +378,10 @@ mod tests {
             race.next_step(start + STALL_MAX, no_hedge_expected)
         };
 
-        assert_eq!(step(false), RaceStep::Wait(Some(Instant::now() + milliseconds(590) + STALL_MAX)));
+        assert_eq!(
+            step(false),
+            RaceStep::Wait(Some(Instant::now() + milliseconds(590) + STALL_MAX))
+        );
         assert_eq!(step(true), RaceStep::Start(replica(2)));
     }
 
@@ -352,7 +410,10 @@ mod tests {
         race.next_step(start, no_hedge_expected);
 
         race.handle_progress(NodeId(1), start, true);
-        assert_eq!(race.next_step(start + milliseconds(9000), no_hedge_expected), RaceStep::Wait(None));
+        assert_eq!(
+            race.next_step(start + milliseconds(9000), no_hedge_expected),
+            RaceStep::Wait(None)
+        );
         assert_eq!(race.least_active(), None);
     }
 }

@@ -32,7 +32,11 @@ impl RecentBlocks {
         }
 
         let key = (target.blob, blocks);
-        let entry = self.0.iter().position(|(other, _)| *other == key).and_then(|index| self.0.remove(index));
+        let entry = self
+            .0
+            .iter()
+            .position(|(other, _)| *other == key)
+            .and_then(|index| self.0.remove(index));
         let block = entry.map(|(_, block)| block).unwrap_or_default();
 
         if self.0.len() == BLOCKS_MAX {
@@ -54,7 +58,9 @@ pub(super) async fn read<E, F: Future<Output = Result<Bytes, E>>>(
     let Some(block) = block else { return fetch(target).await };
 
     let block_span = target.blocks();
-    let bytes = block.get_or_try_init(|| Box::pin(fetch(ReadTarget { part: block_span, ..target }))).await?;
+    let bytes = block
+        .get_or_try_init(|| Box::pin(fetch(ReadTarget { part: block_span, ..target })))
+        .await?;
     let start = (target.part.offset - block_span.offset) as usize;
     Ok(bytes.slice(start..start + target.part.length as usize))
 }

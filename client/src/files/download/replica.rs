@@ -1,7 +1,7 @@
 //! Reads a part of a chunk from one replica and verifies the bytes.
 //!
-//! The list of block checksums must match the chunk's checksum from the metadata leader, and every block must match its
-//! entry in the list.
+//! The list of block checksums must match the chunk's checksum from the metadata leader, and every
+//! block must match its entry in the list.
 
 use super::fetch::ReadTarget;
 use super::locations::{Location, ReadableNode};
@@ -53,7 +53,10 @@ impl ReadProgress {
 
     /// Creates a tracker that also reports each progress to `parent`.
     pub(super) fn part_of(parent: &Arc<ReadProgress>) -> ReadProgress {
-        ReadProgress { parent: Some(Arc::clone(parent)), ..ReadProgress::new(parent.stopwatch.clone()) }
+        ReadProgress {
+            parent: Some(Arc::clone(parent)),
+            ..ReadProgress::new(parent.stopwatch.clone())
+        }
     }
 
     pub(super) fn stopwatch(&self) -> &Stopwatch {
@@ -107,7 +110,13 @@ pub(super) async fn read_replica(
     let chunk = location.chunk;
     let epoch = location.epoch;
     let request = ReadChunk { chunk, epoch, offset: blocks.offset, length: blocks.length, token };
-    let read = ReplicaRead { to, request, chunk_length: target.chunk_length, checksum: location.checksum, progress };
+    let read = ReplicaRead {
+        to,
+        request,
+        chunk_length: target.chunk_length,
+        checksum: location.checksum,
+        progress,
+    };
 
     let UnverifiedBlocks { bytes, sums, timing } =
         client.spread(blocks.length, move |client| Box::pin(read.receive(client))).await?;
@@ -151,7 +160,10 @@ impl ReplicaRead {
         }
     }
 
-    async fn receive_once(&self, client: &ClientContext) -> Result<UnverifiedBlocks, TransferFailure> {
+    async fn receive_once(
+        &self,
+        client: &ClientContext,
+    ) -> Result<UnverifiedBlocks, TransferFailure> {
         let ReplicaRead { to, request, progress, .. } = self;
         let stall = client.settings.stall_timeout;
         let limits = TransferLimits { silence: stall, stall };
@@ -160,8 +172,8 @@ impl ReplicaRead {
         exchange.finish().await?;
         let connection = exchange.connection().clone();
 
-        // A busy node sends keep-alives until it has time for the request. They do not count as progress, because another
-        // replica may be less busy.
+        // A busy node sends keep-alives until it has time for the request. They do not count as
+        // progress, because another replica may be less busy.
         let await_answer = async {
             loop {
                 if let ReadAnswer::Found(answer) = exchange.receive_message().await? {
@@ -177,10 +189,12 @@ impl ReplicaRead {
         progress.record_progress();
         let first_byte = progress.elapsed();
 
-        // The answer must cover the requested range, and its block checksums must match the leader's checksum.
+        // The answer must cover the requested range, and its block checksums must match the
+        // leader's checksum.
         let sums = answer.sums;
         let is_valid_answer = sums.check_shape().is_ok()
-            && (sums.length, answer.offset, answer.length) == (self.chunk_length, request.offset, request.length)
+            && (sums.length, answer.offset, answer.length)
+                == (self.chunk_length, request.offset, request.length)
             && sums.checksum() == self.checksum;
         if !is_valid_answer {
             return Err(TransferFailure::WrongBytes);
@@ -190,7 +204,8 @@ impl ReplicaRead {
         let mut bytes = BytesMut::with_capacity(request.length as usize);
         while let Some(piece) = exchange.receive_payload(PIECE_BYTES).await? {
             bytes.extend_from_slice(&piece);
-            // Record progress only once per batch of packets. Reading the clock costs more than copying a packet.
+            // Record progress only once per batch of packets. Reading the clock costs more than
+            // copying a packet.
             if !exchange.has_more() {
                 progress.record_progress();
                 progress.set_received(bytes.len() as u32);
@@ -210,10 +225,25 @@ impl ReplicaRead {
 }
 
 /// Returns `bytes`, which begin at `offset` in the chunk, if they match their checksums.
-async fn check_bytes(scope: &Scope, bytes: Bytes, offset: u32, sums: ChunkSums) -> Result<Bytes, TransferFailure> {
+async fn check_bytes(
+    scope: &Scope,
+    bytes: Bytes,
+    offset: u32,
+    sums: ChunkSums,
+) -> Result<Bytes, TransferFailure> {
     let is_single_block = bytes.len() <= BLOCK_BYTES as usize;
-    let check = move || if sums.are_blocks_at(offset, &bytes) { Ok(bytes) } else { Err(TransferFailure::WrongBytes) };
+    let check = move || {
+        if sums.are_blocks_at(offset, &bytes) {
+            Ok(bytes)
+        } else {
+            Err(TransferFailure::WrongBytes)
+        }
+    };
 
     // One block is cheap enough to hash on this thread.
-    if is_single_block { check() } else { scope.blocking(check).await.unwrap_or(Err(TransferFailure::Stalled)) }
+    if is_single_block {
+        check()
+    } else {
+        scope.blocking(check).await.unwrap_or(Err(TransferFailure::Stalled))
+    }
 }

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 /// Number of consecutive blobs whose reads start at the same replica.
 ///
-/// Small files that were written together are often read together, and requests to one node share packets.
+/// Small files that were written together are often read together, and requests to one node share
+/// packets.
 const BLOBS_PER_TURN: u64 = 256;
 
 /// Returns the storage nodes that hold a chunk, in the order in which to try them.
@@ -20,13 +21,18 @@ pub(super) fn order_replicas(
     ranks: &BTreeMap<NodeId, PeerRank>,
 ) -> Vec<NodeId> {
     let slot = index.slot();
-    let mut nodes: Vec<NodeId> =
-        holders.iter().filter(|holder| holder.worth_trying().has(slot)).map(|holder| holder.node).collect();
+    let mut nodes: Vec<NodeId> = holders
+        .iter()
+        .filter(|holder| holder.worth_trying().has(slot))
+        .map(|holder| holder.node)
+        .collect();
     nodes.sort_unstable();
     nodes.dedup();
 
-    // Spread the load by starting at a node that depends on the blob and the chunk. The stable sort keeps this order within each rank.
-    let first = (blob.0 / BLOBS_PER_TURN + u64::from(index.0)).checked_rem(nodes.len() as u64).unwrap_or(0);
+    // Spread the load by starting at a node that depends on the blob and the chunk. The stable sort
+    // keeps this order within each rank.
+    let first =
+        (blob.0 / BLOBS_PER_TURN + u64::from(index.0)).checked_rem(nodes.len() as u64).unwrap_or(0);
     nodes.rotate_left(first as usize);
     nodes.sort_by_key(|node| ranks.get(node).copied().unwrap_or_default());
     nodes
@@ -38,24 +44,36 @@ mod tests {
     use dfs_core::mask::ChunkMask;
 
     fn holder(node: u64, held: u16) -> GroupHolder {
-        GroupHolder { node: NodeId(node), held: ChunkMask(held), bad: ChunkMask(0), verified: ChunkMask::EMPTY }
+        GroupHolder {
+            node: NodeId(node),
+            held: ChunkMask(held),
+            bad: ChunkMask(0),
+            verified: ChunkMask::EMPTY,
+        }
     }
 
     fn order(index: u32, ranks: &[(u64, PeerRank)]) -> Vec<u64> {
         let holders = [holder(3, 0xffff), holder(1, 0xffff), holder(2, 0xffff), holder(9, 0)];
         let ranks = ranks.iter().map(|(node, rank)| (NodeId(*node), *rank)).collect();
-        order_replicas(BlobNumber(1), ChunkIndex(index), &holders, &ranks).into_iter().map(|node| node.0).collect()
+        order_replicas(BlobNumber(1), ChunkIndex(index), &holders, &ranks)
+            .into_iter()
+            .map(|node| node.0)
+            .collect()
     }
 
     #[test]
     fn consecutive_chunks_begin_at_different_holders() {
-        assert_eq!([order(0, &[]), order(1, &[]), order(2, &[])], [[1, 2, 3], [2, 3, 1], [3, 1, 2]]);
+        assert_eq!(
+            [order(0, &[]), order(1, &[]), order(2, &[])],
+            [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
+        );
     }
 
     #[test]
     fn all_holders_serve_small_files_and_neighbours_share_one() {
         let holders = [holder(1, 1), holder(2, 1), holder(3, 1)];
-        let first = |blob| order_replicas(BlobNumber(blob), ChunkIndex(0), &holders, &BTreeMap::new())[0].0;
+        let first =
+            |blob| order_replicas(BlobNumber(blob), ChunkIndex(0), &holders, &BTreeMap::new())[0].0;
         assert_eq!([0, 255, 256, 511, 512, 768].map(first), [1, 1, 2, 2, 3, 1]);
     }
 
@@ -63,13 +81,21 @@ mod tests {
     fn nodes_that_were_slow_or_failed_lately_come_last() {
         assert_eq!(order(1, &[(2, PeerRank::Failed)]), [3, 1, 2]);
         assert_eq!(order(1, &[(2, PeerRank::Failed), (3, PeerRank::Slow)]), [1, 3, 2]);
-        assert_eq!(order(0, &[(1, PeerRank::Slow), (2, PeerRank::Slow), (3, PeerRank::Slow)]), [1, 2, 3]);
+        assert_eq!(
+            order(0, &[(1, PeerRank::Slow), (2, PeerRank::Slow), (3, PeerRank::Slow)]),
+            [1, 2, 3]
+        );
     }
 
     #[test]
     fn only_nodes_that_hold_the_chunk_are_asked() {
         let holders = [holder(1, 0b10), holder(2, 0b01)];
-        assert_eq!(order_replicas(BlobNumber(1), ChunkIndex(17), &holders, &BTreeMap::new()), [NodeId(1)]);
-        assert!(order_replicas(BlobNumber(1), ChunkIndex(18), &holders, &BTreeMap::new()).is_empty());
+        assert_eq!(
+            order_replicas(BlobNumber(1), ChunkIndex(17), &holders, &BTreeMap::new()),
+            [NodeId(1)]
+        );
+        assert!(
+            order_replicas(BlobNumber(1), ChunkIndex(18), &holders, &BTreeMap::new()).is_empty()
+        );
     }
 }

@@ -23,7 +23,8 @@ const LISTING_ALIGNMENT_BYTES: u64 = 1024 * 1024;
 pub struct FileRevision {
     /// The metadata of the file.
     pub info: FileInfo,
-    /// The cached extents. A reader holds the lock while it requests a page, so other readers wait for that page.
+    /// The cached extents. A reader holds the lock while it requests a page, so other readers wait
+    /// for that page.
     cache: Mutex<PageCache>,
 }
 
@@ -71,7 +72,11 @@ impl FileRevision {
     /// Returns a page of extents that covers the start of `span`.
     ///
     /// The page may end before or after `span` does.
-    pub(crate) async fn page(&self, client: &ClientContext, span: FileSpan) -> Result<Arc<ExtentList>, ClientError> {
+    pub(crate) async fn page(
+        &self,
+        client: &ClientContext,
+        span: FileSpan,
+    ) -> Result<Arc<ExtentList>, ClientError> {
         let mut cache = self.cache.lock().await;
         if let Some(page) = cache.get(span.offset).or_else(|| self.implicit_page().map(Arc::new)) {
             return Ok(page);
@@ -96,7 +101,8 @@ impl FileRevision {
 
     /// Lists the extents again from `offset` on, and replaces the cache.
     ///
-    /// A reader calls this when a blob of the page `outdated` was not found, because a merge may have replaced the blob.
+    /// A reader calls this when a blob of the page `outdated` was not found, because a merge may
+    /// have replaced the blob.
     ///
     /// # Errors
     /// [`ClientError::NotFound`] if the revision is gone.
@@ -131,7 +137,9 @@ impl FileRevision {
         let mut position = span.offset;
         while position < span.end() {
             let page = self.page(client, (position..span.end()).into()).await?;
-            if let Some(offset) = find(&page.extents, (position..page.end.min(span.end())).into(), kind) {
+            if let Some(offset) =
+                find(&page.extents, (position..page.end.min(span.end())).into(), kind)
+            {
                 return Ok(Some(offset));
             }
             position = page.end;
@@ -141,7 +149,10 @@ impl FileRevision {
     }
 
     /// Returns all extents in file order, without caching them.
-    pub(crate) async fn all_extents(&self, client: &ClientContext) -> Result<Vec<Extent>, ClientError> {
+    pub(crate) async fn all_extents(
+        &self,
+        client: &ClientContext,
+    ) -> Result<Vec<Extent>, ClientError> {
         match self.implicit_page() {
             Some(page) => Ok(page.extents),
             None => list_all(client, self.info.revision()).await,
@@ -153,7 +164,9 @@ impl FileRevision {
         let FileInfo { blob, extents, size, chunk_size, .. } = self.info;
 
         let extents = match blob {
-            Some(blob) => vec![Extent { offset: 0, blob, blob_size: size, chunk_size, from: 0, length: size }],
+            Some(blob) => {
+                vec![Extent { offset: 0, blob, blob_size: size, chunk_size, from: 0, length: size }]
+            }
             None if extents == 0 => Vec::new(),
             None => return None,
         };
@@ -172,13 +185,18 @@ pub(crate) async fn list_page(
     let page = Box::pin(client.leader.ask(&request, Subject::File(&target))).await?;
 
     if page.end <= span.offset || !page.extents.is_sorted_by(|a, b| a.span().end() <= b.offset) {
-        return Err(ClientError::InvalidReply("a page of extents covers no bytes, or its extents overlap"));
+        return Err(ClientError::InvalidReply(
+            "a page of extents covers no bytes, or its extents overlap",
+        ));
     }
     Ok(page)
 }
 
 /// Requests all extents of a revision.
-pub(crate) async fn list_all(client: &ClientContext, revision: Revision) -> Result<Vec<Extent>, ClientError> {
+pub(crate) async fn list_all(
+    client: &ClientContext,
+    revision: Revision,
+) -> Result<Vec<Extent>, ClientError> {
     let mut extents = Vec::new();
     let mut position = 0;
 

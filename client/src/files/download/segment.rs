@@ -29,7 +29,8 @@ pub(super) fn segments(extents: &[Extent], span: FileSpan) -> Vec<Segment> {
     let mut segments = Vec::new();
 
     // Put a hole before each extent and after the last one. Empty holes are removed at the end.
-    let first = extents.partition_point(|extent| extent.offset.saturating_add(extent.length) <= span.offset);
+    let first = extents
+        .partition_point(|extent| extent.offset.saturating_add(extent.length) <= span.offset);
     for &Extent { offset, blob, blob_size, chunk_size, from, length } in &extents[first..] {
         let Some(part) = span.overlap(FileSpan { offset, length }) else { break };
         segments.push(Segment::Hole(part.offset - position));
@@ -54,8 +55,10 @@ pub enum SpanKind {
 
 /// Returns the offset of the first byte in `span` that is of this kind.
 pub(super) fn find(extents: &[Extent], span: FileSpan, kind: SpanKind) -> Option<u64> {
-    let first = extents.partition_point(|extent| extent.offset.saturating_add(extent.length) <= span.offset);
-    let mut data_spans = extents[first..].iter().map(|&Extent { offset, length, .. }| FileSpan { offset, length });
+    let first = extents
+        .partition_point(|extent| extent.offset.saturating_add(extent.length) <= span.offset);
+    let mut data_spans =
+        extents[first..].iter().map(|&Extent { offset, length, .. }| FileSpan { offset, length });
 
     let offset = match kind {
         SpanKind::Data => data_spans.next()?.offset.max(span.offset),
@@ -108,8 +111,14 @@ mod tests {
     fn a_range_is_split_at_extents_and_holes() {
         let blob_size = 1000;
         let chunk_size = ChunkSize::default();
-        let extent =
-            |offset, id, from, length| Extent { offset, blob: BlobNumber(id), blob_size, chunk_size, from, length };
+        let extent = |offset, id, from, length| Extent {
+            offset,
+            blob: BlobNumber(id),
+            blob_size,
+            chunk_size,
+            from,
+            length,
+        };
         let part = |id, offset, length| Segment::Uploaded {
             blob: BlobNumber(id),
             blob_size,
@@ -119,7 +128,10 @@ mod tests {
         let extents = [extent(0, 1, 0, 100), extent(100, 2, 50, 10), extent(115, 1, 100, 100)];
 
         let split = |offset, length| segments(&extents, FileSpan { offset, length });
-        assert_eq!(split(99, 17), [part(1, 99, 1), part(2, 50, 10), Segment::Hole(5), part(1, 100, 1)]);
+        assert_eq!(
+            split(99, 17),
+            [part(1, 99, 1), part(2, 50, 10), Segment::Hole(5), part(1, 100, 1)]
+        );
         assert_eq!(split(105, 2), [part(2, 55, 2)]);
         assert_eq!(split(111, 2), [Segment::Hole(2)]);
         assert_eq!(split(205, 11), [part(1, 190, 10), Segment::Hole(1)]);

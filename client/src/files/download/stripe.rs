@@ -1,9 +1,11 @@
 //! Decodes a part of a chunk from the other shards of its stripe, when its replicas do not respond.
 //!
-//! Decoded bytes are checked against the chunk's block digests, like the bytes of a replica. The parity shards store these digests, which must match
-//! the chunk's checksum in the metadata. The part is decoded in quarters, so that the inputs take no more memory than the result.
+//! Decoded bytes are checked against the chunk's block digests, like the bytes of a replica. The
+//! parity shards store these digests, which must match the chunk's checksum in the metadata. The
+//! part is decoded in quarters, so that the inputs take no more memory than the result.
 //!
-//! With one chunk missing, a stripe still has a spare shard. The spare is read too if another shard fails or is silent.
+//! With one chunk missing, a stripe still has a spare shard. The spare is read too if another shard
+//! fails or is silent.
 
 use super::fetch::{ReadTarget, is_fault_of_node, is_permanent};
 use super::locations::{ShardLocation, StripeLocation};
@@ -67,14 +69,26 @@ pub(super) async fn decode_part(
                 None => decoding.read_sums(location, checksum).await,
             }
         };
-        let (inputs, sums) = tokio::try_join!(biased; decoding.read_inputs(&mut shards, span.clone()), read_sums)?;
+        let (inputs, sums) =
+            tokio::try_join!(biased; decoding.read_inputs(&mut shards, span.clone()), read_sums)?;
 
         let decode_and_verify = move || {
-            let bytes = erasure::decode(stripe, inputs.each_ref().map(Option::as_deref), target_shard, span.len())?;
+            let bytes = erasure::decode(
+                stripe,
+                inputs.each_ref().map(Option::as_deref),
+                target_shard,
+                span.len(),
+            )?;
             sums.are_blocks_at(start, &bytes).then_some((bytes, sums))
         };
-        let (bytes, sums) =
-            client.world.scope.blocking(decode_and_verify).await.ok().flatten().ok_or(TransferFailure::WrongBytes)?;
+        let (bytes, sums) = client
+            .world
+            .scope
+            .blocking(decode_and_verify)
+            .await
+            .ok()
+            .flatten()
+            .ok_or(TransferFailure::WrongBytes)?;
 
         output.extend_from_slice(&bytes);
         progress.set_received(output.len() as u32);
@@ -89,7 +103,8 @@ pub(super) async fn decode_part(
 impl Decoding<'_> {
     /// Reads a span from as many shards as decoding needs.
     ///
-    /// Moves the shards that delivered it to the front of `shards`, so that the next span tries them first.
+    /// Moves the shards that delivered it to the front of `shards`, so that the next span tries
+    /// them first.
     async fn read_inputs(
         &self,
         shards: &mut [&ShardLocation],
@@ -102,11 +117,23 @@ impl Decoding<'_> {
     }
 
     /// Reads the target chunk's block digests from the end of a parity shard, and verifies them.
-    async fn read_sums(&self, location: &StripeLocation, checksum: Digest) -> Result<ChunkSums, TransferFailure> {
-        let parity: Vec<_> = location.others.iter().filter(|shard| shard.number >= DATA_SHARDS).collect();
-        let replies = self.read_some(&parity, 1, |_| self.stripe.digests_of(location.shard)).await?;
+    async fn read_sums(
+        &self,
+        location: &StripeLocation,
+        checksum: Digest,
+    ) -> Result<ChunkSums, TransferFailure> {
+        let parity: Vec<_> =
+            location.others.iter().filter(|shard| shard.number >= DATA_SHARDS).collect();
+        let replies =
+            self.read_some(&parity, 1, |_| self.stripe.digests_of(location.shard)).await?;
 
-        let digests = replies.iter().flatten().flat_map(|bytes| bytes.as_chunks().0).copied().map(Digest).collect();
+        let digests = replies
+            .iter()
+            .flatten()
+            .flat_map(|bytes| bytes.as_chunks().0)
+            .copied()
+            .map(Digest)
+            .collect();
         let sums = ChunkSums { length: self.target.chunk_length, crcs: Vec::new(), digests };
         if sums.checksum() == checksum { Ok(sums) } else { Err(TransferFailure::WrongBytes) }
     }
@@ -153,8 +180,10 @@ impl Decoding<'_> {
                 continue;
             }
 
-            // Wait until a read finishes. If there is a spare shard, also wake up when a read becomes late.
-            let next_check = if waiting.is_empty() { None } else { future_deadlines.into_iter().min() };
+            // Wait until a read finishes. If there is a spare shard, also wake up when a read
+            // becomes late.
+            let next_check =
+                if waiting.is_empty() { None } else { future_deadlines.into_iter().min() };
             let (shard, tries, outcome) = tokio::select! {
                 biased;
                 Some(completion) = reads.next() => completion,
@@ -194,12 +223,26 @@ impl Decoding<'_> {
 
         let location = &shard.location;
         let index = location.chunk.index;
-        let part = ChunkSpan { index: index.0.into(), offset: span.start, length: span.end - span.start };
-        let target = ReadTarget { index, chunk_length: self.stripe.length(shard.number), part, ..self.target };
+        let part =
+            ChunkSpan { index: index.0.into(), offset: span.start, length: span.end - span.start };
+        let target = ReadTarget {
+            index,
+            chunk_length: self.stripe.length(shard.number),
+            part,
+            ..self.target
+        };
 
         let mut failure = TransferFailure::NoAddress;
         for replica in &location.replicas {
-            match Box::pin(read_replica(self.client, target, location, *replica, Arc::clone(&progress))).await {
+            match Box::pin(read_replica(
+                self.client,
+                target,
+                location,
+                *replica,
+                Arc::clone(&progress),
+            ))
+            .await
+            {
                 Ok((bytes, _)) => {
                     self.client.peer_health.record_response(replica.node);
                     return Ok(bytes);

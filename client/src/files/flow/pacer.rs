@@ -1,6 +1,7 @@
 //! Spreads the bytes of one direction evenly over time, so that they stay below a rate.
 //!
-//! Pacing never makes a peer wait long enough to time out. Writes take turns to send small slices. Reads wait before they send their request, and request only a few blocks at a time.
+//! Pacing never makes a peer wait long enough to time out. Writes take turns to send small slices.
+//! Reads wait before they send their request, and request only a few blocks at a time.
 
 use dfs_core::limit::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 use dfs_transport::lock::Mutex;
@@ -63,7 +64,8 @@ impl Pacer {
 
     /// Returns how many bytes a read requests at a time: a number of whole blocks.
     pub(crate) fn read_bytes(&self) -> u32 {
-        let bytes = self.bytes_in(READ_TIME).clamp(BLOCK_BYTES.into(), CHUNK_BYTES_MAX.into()) as u32;
+        let bytes =
+            self.bytes_in(READ_TIME).clamp(BLOCK_BYTES.into(), CHUNK_BYTES_MAX.into()) as u32;
         bytes - bytes % BLOCK_BYTES
     }
 
@@ -102,7 +104,11 @@ mod tests {
             };
 
             join_all([transfer(), transfer(), transfer()]).await;
-            assert!((2.95..3.05).contains(&began.elapsed().as_secs_f64()), "{rate}: {:?}", began.elapsed());
+            assert!(
+                (2.95..3.05).contains(&began.elapsed().as_secs_f64()),
+                "{rate}: {:?}",
+                began.elapsed()
+            );
         }
     }
 

@@ -1,6 +1,7 @@
 //! Copies an object, or a range of it, to an object or a part.
 //!
-//! The copy shares the source's blobs if the cluster allows that. Otherwise the client downloads and uploads the bytes.
+//! The copy shares the source's blobs if the cluster allows that. Otherwise the client downloads
+//! and uploads the bytes.
 
 use super::Objects;
 use super::put::stored_object;
@@ -12,7 +13,8 @@ use bytes::Bytes;
 use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    BucketRefusal, Commit, CommitTarget, EditedRange, Expect, OpenedObject, RangeSource, StoredObject, UploadTarget,
+    BucketRefusal, Commit, CommitTarget, EditedRange, Expect, OpenedObject, RangeSource,
+    StoredObject, UploadTarget,
 };
 
 /// Number of chunks in flight in each direction, when a copy has to transfer bytes.
@@ -21,11 +23,13 @@ const PARALLEL: usize = 1;
 impl Objects<'_> {
     /// Copies an object that this client has opened, or the range `span` of it.
     ///
-    /// `target` is a [`CommitTarget::Object`] or [`CommitTarget::Part`]. If it has no digests, a copy of the whole object inherits the source's digests.
+    /// `target` is a [`CommitTarget::Object`] or [`CommitTarget::Part`]. If it has no digests, a
+    /// copy of the whole object inherits the source's digests.
     ///
     /// # Errors
-    /// [`Refusal::InconsistentCommit`] if the range is not within the object. [`ClientError::NotFound`] if the source is no longer
-    /// stored. The other errors are those of [`Objects::put`].
+    /// [`Refusal::InconsistentCommit`] if the range is not within the object.
+    /// [`ClientError::NotFound`] if the source is no longer stored. The other errors are those of
+    /// [`Objects::put`].
     pub async fn copy(
         self,
         source: &OpenedObject,
@@ -37,7 +41,8 @@ impl Objects<'_> {
         }
 
         let download = DownloadRequest { parallel: Some(PARALLEL), ..DownloadRequest::default() };
-        let upload = |target| StageRequest { parallel: Some(PARALLEL), ..StageRequest::new(target) };
+        let upload =
+            |target| StageRequest { parallel: Some(PARALLEL), ..StageRequest::new(target) };
         Box::pin(self.copy_bytes(source, span, target, &download, upload)).await
     }
 
@@ -52,16 +57,24 @@ impl Objects<'_> {
     ) -> Result<Option<StoredObject>, ClientError> {
         let span = copied_span(source, span)?;
         let is_partial = span.length > 0 && span.length < source.summary.size;
-        let range = EditedRange { span: (0..span.length).into(), source: RangeSource::Base(span.offset) };
+        let range =
+            EditedRange { span: (0..span.length).into(), source: RangeSource::Base(span.offset) };
         let commit = Commit {
-            base: if span.length > 0 { source.file.as_ref().map(|file| file.revision()) } else { None },
+            base: if span.length > 0 {
+                source.file.as_ref().map(|file| file.revision())
+            } else {
+                None
+            },
             ranges: if is_partial { vec![range] } else { Vec::new() },
             ..Commit::whole(with_digests(source, span, target), Expect::Any, span.length)
         };
 
         match Box::pin(FileWriter::new(self.0).write(&mut SharedCopy(commit))).await {
-            Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooManyExtents { .. })) => Ok(None),
-            // A shared range is charged for its whole blobs, so transferring only its bytes may still fit the quota.
+            Err(ClientError::Refused(Refusal::CrossesMark | Refusal::TooManyExtents { .. })) => {
+                Ok(None)
+            }
+            // A shared range is charged for its whole blobs, so transferring only its bytes may
+            // still fit the quota.
             Err(ClientError::QuotaExceeded(_)) if is_partial => Ok(None),
             outcome => stored_object(outcome?).map(Some),
         }

@@ -1,12 +1,13 @@
-//! Lists objects, versions, multipart uploads and parts. The leader may send short pages, and this module joins them.
+//! Lists objects, versions, multipart uploads and parts. The leader may send short pages, and this
+//! module joins them.
 
 use super::Objects;
 use crate::files::error::{ClientError, Subject};
 use dfs_core::limit::LIST_PAGE_MAX;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    KeyItem, KeyPage, KeySelection, ListMultiparts, ListObjects, ListParts, ListVersions, Multipart, MultipartId,
-    MultipartInfo, ObjectSummary, ObjectVersion, PartPage, PartRange,
+    KeyItem, KeyPage, KeySelection, ListMultiparts, ListObjects, ListParts, ListVersions,
+    Multipart, MultipartId, MultipartInfo, ObjectSummary, ObjectVersion, PartPage, PartRange,
 };
 
 impl Objects<'_> {
@@ -14,12 +15,19 @@ impl Objects<'_> {
     ///
     /// The page has `keys.limit` items unless it is the last one. [`KeyPage::passed`] is never set.
     pub async fn list(self, keys: KeySelection) -> Result<KeyPage<ObjectSummary>, ClientError> {
-        self.join_pages(keys, None, |keys, _| ListObjects { keys }, |object| (object.key.clone(), ())).await
+        self.join_pages(
+            keys,
+            None,
+            |keys, _| ListObjects { keys },
+            |object| (object.key.clone(), ()),
+        )
+        .await
     }
 
     /// Lists versions and delete markers, like [`Objects::list`].
     ///
-    /// If `after` is given, the page begins with the versions of the key `keys.after` that are older than `after`.
+    /// If `after` is given, the page begins with the versions of the key `keys.after` that are
+    /// older than `after`.
     pub async fn list_versions(
         self,
         keys: KeySelection,
@@ -36,7 +44,8 @@ impl Objects<'_> {
 
     /// Lists open multipart uploads, like [`Objects::list`].
     ///
-    /// If `after` is given, the page begins with the uploads of the key `keys.after` that are newer than `after`.
+    /// If `after` is given, the page begins with the uploads of the key `keys.after` that are newer
+    /// than `after`.
     pub async fn list_multiparts(
         self,
         keys: KeySelection,
@@ -57,20 +66,30 @@ impl Objects<'_> {
     ///
     /// # Errors
     /// The upload does not exist.
-    pub async fn list_parts(self, upload: &Multipart, parts: PartRange) -> Result<PartPage, ClientError> {
+    pub async fn list_parts(
+        self,
+        upload: &Multipart,
+        parts: PartRange,
+    ) -> Result<PartPage, ClientError> {
         let mut all_parts = Vec::new();
         let mut rest = parts;
 
         loop {
             let parts = PartRange { limit: rest.limit.min(LIST_PAGE_MAX as u16), ..rest };
-            let page = self.0.leader.ask(&ListParts { upload: upload.clone(), parts }, Subject::Cluster).await?;
+            let page = self
+                .0
+                .leader
+                .ask(&ListParts { upload: upload.clone(), parts }, Subject::Cluster)
+                .await?;
 
             let count = u16::try_from(page.parts.len()).unwrap_or(u16::MAX);
             let last_number = page.parts.last().map(|part| part.number);
             all_parts.extend(page.parts);
 
             match last_number {
-                Some(after) if page.more && count < rest.limit => rest = PartRange { after, limit: rest.limit - count },
+                Some(after) if page.more && count < rest.limit => {
+                    rest = PartRange { after, limit: rest.limit - count }
+                }
                 _ => return Ok(PartPage { parts: all_parts, ..page }),
             }
         }
@@ -78,7 +97,8 @@ impl Objects<'_> {
 
     /// Requests pages and joins them, until there are `keys.limit` items or the listing ends.
     ///
-    /// `position` returns an item's key, and the id that distinguishes it from other items with that key.
+    /// `position` returns an item's key, and the id that distinguishes it from other items with
+    /// that key.
     async fn join_pages<T, I, R: Request<Reply = KeyPage<T>>>(
         self,
         mut keys: KeySelection,
@@ -110,10 +130,17 @@ impl Objects<'_> {
             if !page.more || items.len() >= limit {
                 let more = page.more || items.len() > limit;
                 items.truncate(limit);
-                return Ok(KeyPage { owner: page.owner, items, more, passed: None, hidden: hidden.into() });
+                return Ok(KeyPage {
+                    owner: page.owner,
+                    items,
+                    more,
+                    passed: None,
+                    hidden: hidden.into(),
+                });
             }
 
-            let (last_key, last_id) = cursor.ok_or(ClientError::InvalidReply("a page of keys makes no progress"))?;
+            let (last_key, last_id) =
+                cursor.ok_or(ClientError::InvalidReply("a page of keys makes no progress"))?;
             keys.after = last_key;
             after = last_id;
         }

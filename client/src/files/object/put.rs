@@ -9,7 +9,9 @@ use crate::files::source::Source;
 use crate::files::upload::{StageRequest, StagedUpload, Stager};
 use crate::files::writer::{FileChange, FileWriter};
 use bytes::Bytes;
-use dfs_core::wire::metadata::{AbortUpload, Commit, CommitTarget, Committed, Expect, StoredObject};
+use dfs_core::wire::metadata::{
+    AbortUpload, Commit, CommitTarget, Committed, Expect, StoredObject,
+};
 use std::io;
 use std::sync::Arc;
 use tokio::sync::{Mutex, oneshot};
@@ -17,15 +19,22 @@ use tokio::sync::{Mutex, oneshot};
 impl Objects<'_> {
     /// Stores `body` as an object or as a part.
     ///
-    /// After the last byte, the body is passed to `finish`, which returns a [`CommitTarget::Object`] or [`CommitTarget::Part`] with the body's digests.
-    /// The target of `request` must be `Replace` with the key's path.
+    /// After the last byte, the body is passed to `finish`, which returns a
+    /// [`CommitTarget::Object`] or [`CommitTarget::Part`] with the body's digests. The target of
+    /// `request` must be `Replace` with the key's path.
     ///
-    /// If this fails or the future is dropped, the upload is aborted, so that its bytes no longer count against quotas.
+    /// If this fails or the future is dropped, the upload is aborted, so that its bytes no longer
+    /// count against quotas.
     ///
     /// # Errors
-    /// If `finish` fails, its error is returned and nothing is stored. If the body fails, the error is [`ClientError::Source`].
-    /// The call also fails like [`Client::upload`](crate::Client::upload), or if it breaks a bucket rule.
-    pub async fn put<S: Source, E: From<ClientError>, F: Future<Output = Result<CommitTarget, E>>>(
+    /// If `finish` fails, its error is returned and nothing is stored. If the body fails, the error
+    /// is [`ClientError::Source`]. The call also fails like
+    /// [`Client::upload`](crate::Client::upload), or if it breaks a bucket rule.
+    pub async fn put<
+        S: Source,
+        E: From<ClientError>,
+        F: Future<Output = Result<CommitTarget, E>>,
+    >(
         self,
         body: S,
         request: StageRequest<'_>,
@@ -95,18 +104,27 @@ struct BodyUpload<'a, S: Source> {
 }
 
 impl<'a, S: Source> BodyUpload<'a, S> {
-    fn new(client: &'a Arc<ClientContext>, body: S, request: StageRequest<'a>) -> BodyUpload<'a, S> {
+    fn new(
+        client: &'a Arc<ClientContext>,
+        body: S,
+        request: StageRequest<'a>,
+    ) -> BodyUpload<'a, S> {
         let (abort_sender, receiver) = oneshot::channel();
         let task_client = Arc::clone(client);
 
-        // Spawn the abort task now. `drop` cannot spawn it, because `drop` also runs while the runtime shuts down.
+        // Spawn the abort task now. `drop` cannot spawn it, because `drop` also runs while the
+        // runtime shuts down.
         client.world.scope.spawn_request(async move {
             if let Ok(upload) = receiver.await {
                 task_client.abort(upload).await;
             }
         });
 
-        BodyUpload { client, stager: Stager::new(client, body, request), abort_sender: Some(abort_sender) }
+        BodyUpload {
+            client,
+            stager: Stager::new(client, body, request),
+            abort_sender: Some(abort_sender),
+        }
     }
 
     async fn abort(&mut self) {
@@ -118,7 +136,8 @@ impl<'a, S: Source> BodyUpload<'a, S> {
 
     /// Aborts the upload after `error`, and returns the error.
     ///
-    /// If the leader is unavailable, the abort is left to the background task, so that the caller need not wait.
+    /// If the leader is unavailable, the abort is left to the background task, so that the caller
+    /// need not wait.
     async fn fail(&mut self, error: ClientError) -> ClientError {
         if error.kind() != ErrorKind::Unavailable {
             self.abort().await;

@@ -1,4 +1,5 @@
-//! Delivers the chunks of a source in order, and finds out which of them an interrupted upload has already stored.
+//! Delivers the chunks of a source in order, and finds out which of them an interrupted upload has
+//! already stored.
 
 use super::chunker::{Chunk, Chunker};
 use super::resume_state::{self, InterruptedUpload, ResumeState};
@@ -42,7 +43,8 @@ impl<'a, S: Source> ChunkFeed<'a, S> {
         ChunkFeed { chunker, resume_state, first: Some(first), stored }
     }
 
-    /// Returns the number of bytes read from the source so far. At the end, this is the size of the file.
+    /// Returns the number of bytes read from the source so far. At the end, this is the size of the
+    /// file.
     pub(super) fn bytes_read(&self) -> u64 {
         self.chunker.bytes_read()
     }
@@ -56,12 +58,16 @@ impl<'a, S: Source> ChunkFeed<'a, S> {
         let Some(chunk) = next else { return Ok(None) };
 
         let group = match &mut self.stored {
-            Some(checksums) if self.resume_state.has(chunk.index) => checksums.group(chunk.index.group()).await?,
+            Some(checksums) if self.resume_state.has(chunk.index) => {
+                checksums.group(chunk.index.group()).await?
+            }
             _ => return Ok(Some(NextChunk::Missing(chunk))),
         };
 
-        let is_unchanged =
-            group.chunks.iter().any(|record| record.index == chunk.index && record.checksum == chunk.sums.checksum());
+        let is_unchanged = group
+            .chunks
+            .iter()
+            .any(|record| record.index == chunk.index && record.checksum == chunk.sums.checksum());
         if is_unchanged {
             Ok(Some(NextChunk::Stored(chunk.index, chunk.sums.length)))
         } else {
@@ -98,10 +104,14 @@ impl<'a> StoredChecksums<'a> {
 
         if self.page.is_empty() {
             let remaining_groups = self.groups.saturating_sub(index.0).max(1);
-            self.page = resume_state::locate(self.client, &self.interrupted, index, remaining_groups).await?.into();
+            self.page =
+                resume_state::locate(self.client, &self.interrupted, index, remaining_groups)
+                    .await?
+                    .into();
         }
 
         let group = self.page.front().filter(|group| group.placement.group == index);
-        group.ok_or(ClientError::InvalidReply("a page of an upload has other groups than requested"))
+        group
+            .ok_or(ClientError::InvalidReply("a page of an upload has other groups than requested"))
     }
 }

@@ -12,7 +12,8 @@ use dfs_transport::world::Scope;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Maximum number of bytes that are hashed on the current thread, because a thread switch would take longer.
+/// Maximum number of bytes that are hashed on the current thread, because a thread switch would
+/// take longer.
 const HASH_INLINE_BYTES: usize = BLOCK_BYTES as usize;
 
 /// One chunk of an upload's source.
@@ -33,7 +34,8 @@ pub(super) struct Chunk {
 #[derive(Debug)]
 pub(super) struct Chunker<S> {
     source: S,
-    /// The pieces that [`Chunker::find_size`] has read ahead. An empty piece marks the source's end.
+    /// The pieces that [`Chunker::find_size`] has read ahead. An empty piece marks the source's
+    /// end.
     ahead: VecDeque<Bytes>,
     scope: Scope,
     /// The chunk size, which may be changed until the first chunk is read.
@@ -47,7 +49,12 @@ pub(super) struct Chunker<S> {
 
 impl<S: Source> Chunker<S> {
     /// Creates a chunker that reads `source` as far ahead as the memory in `budget` allows.
-    pub(super) fn new(source: S, scope: Scope, chunk_size: ChunkSize, budget: MemoryBudget) -> Chunker<S> {
+    pub(super) fn new(
+        source: S,
+        scope: Scope,
+        chunk_size: ChunkSize,
+        budget: MemoryBudget,
+    ) -> Chunker<S> {
         Chunker {
             declared_size: source.size(),
             source,
@@ -60,7 +67,8 @@ impl<S: Source> Chunker<S> {
         }
     }
 
-    /// Returns the number of bytes read from the source so far. At the end, this is the size of the file.
+    /// Returns the number of bytes read from the source so far. At the end, this is the size of the
+    /// file.
     pub(super) fn bytes_read(&self) -> u64 {
         self.bytes_read
     }
@@ -96,9 +104,11 @@ impl<S: Source> Chunker<S> {
         let length: usize = pieces.iter().map(Bytes::len).sum();
         self.bytes_read += length as u64;
 
-        // A source of known size must deliver exactly that many bytes. After the last chunk, probe for one more byte.
+        // A source of known size must deliver exactly that many bytes. After the last chunk, probe
+        // for one more byte.
         if let Some(size) = self.declared_size {
-            let matches_size = length == expected_length && (expected_length > 0 || self.read(1).await?.is_empty());
+            let matches_size = length == expected_length
+                && (expected_length > 0 || self.read(1).await?.is_empty());
             if !matches_size {
                 return Err(ClientError::SourceSize { said: size, given: self.bytes_read });
             }
@@ -109,8 +119,11 @@ impl<S: Source> Chunker<S> {
 
         let index = self.next_index()?;
         self.chunks_read += 1;
-        let (pieces, sums) =
-            if length <= HASH_INLINE_BYTES { hash(pieces) } else { self.scope.blocking(move || hash(pieces)).await? };
+        let (pieces, sums) = if length <= HASH_INLINE_BYTES {
+            hash(pieces)
+        } else {
+            self.scope.blocking(move || hash(pieces)).await?
+        };
         Ok(Some(Chunk { index, pieces, sums, _memory: Arc::new(memory) }))
     }
 
@@ -120,7 +133,8 @@ impl<S: Source> Chunker<S> {
         let mut bytes_missing = length;
 
         while bytes_missing > 0 {
-            // Use the pieces that were read ahead first. The empty piece that marks the end stays in the queue.
+            // Use the pieces that were read ahead first. The empty piece that marks the end stays
+            // in the queue.
             let piece = match self.ahead.front_mut() {
                 None => self.source.read(bytes_missing).await.map_err(ClientError::of_source)?,
                 Some(piece) if piece.is_empty() || piece.len() > bytes_missing => {
@@ -167,9 +181,16 @@ mod tests {
         for length in [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 2 * CHUNK] {
             let content: Vec<u8> = (0..length).map(|i| (i % 249) as u8).collect();
             let source = PipeSource::new(&world.scope, Cursor::new(content.clone()));
-            let mut chunker =
-                Chunker::new(source, world.scope.clone(), chunk_size(), MemoryBudget::new(chunk_size(), 4));
-            assert_eq!(chunker.find_size(CHUNK as u64).await.unwrap(), (length <= CHUNK).then_some(length as u64));
+            let mut chunker = Chunker::new(
+                source,
+                world.scope.clone(),
+                chunk_size(),
+                MemoryBudget::new(chunk_size(), 4),
+            );
+            assert_eq!(
+                chunker.find_size(CHUNK as u64).await.unwrap(),
+                (length <= CHUNK).then_some(length as u64)
+            );
 
             let mut all = Vec::new();
             while let Some(chunk) = chunker.next().await.unwrap() {
@@ -188,7 +209,12 @@ mod tests {
     async fn no_more_is_read_than_may_be_in_flight() {
         let world = World::production("test");
         let source = Bytes::from(vec![1; 10 * CHUNK]);
-        let mut chunker = Chunker::new(source, world.scope.clone(), chunk_size(), MemoryBudget::new(chunk_size(), 2));
+        let mut chunker = Chunker::new(
+            source,
+            world.scope.clone(),
+            chunk_size(),
+            MemoryBudget::new(chunk_size(), 2),
+        );
 
         let first = chunker.next().await.unwrap();
         let _second = chunker.next().await.unwrap();
@@ -213,8 +239,12 @@ mod tests {
         let world = World::production("test");
         for declared_size in [0, 99, 101] {
             let source = Liar(declared_size, Bytes::from(vec![1; 100]));
-            let mut chunker =
-                Chunker::new(source, world.scope.clone(), chunk_size(), MemoryBudget::new(chunk_size(), 4));
+            let mut chunker = Chunker::new(
+                source,
+                world.scope.clone(),
+                chunk_size(),
+                MemoryBudget::new(chunk_size(), 4),
+            );
 
             let mut outcome = chunker.next().await;
             while matches!(outcome, Ok(Some(_))) {

@@ -1,19 +1,23 @@
-//! Decides what an upload does next: when to request storage nodes, which chunk to send where, and how to handle
-//! failures.
+//! Decides what an upload does next: when to request storage nodes, which chunk to send where, and
+//! how to handle failures.
 //!
-//! Some terms: a group is up to 16 consecutive chunks that are stored on the same nodes. Its placement is the choice of
-//! these nodes. The epoch is the number of the placement and rises with each new one. The primary of a chunk is the
-//! node that receives the chunk from the client and forwards it to the others.
+//! Some terms: a group is up to 16 consecutive chunks that are stored on the same nodes. Its
+//! placement is the choice of these nodes. The epoch is the number of the placement and rises with
+//! each new one. The primary of a chunk is the node that receives the chunk from the client and
+//! forwards it to the others.
 //!
-//! This is a pure state machine. Its owner reports events (`handle_…`) and calls [`UploadPlan::next_step`] until that
-//! returns a wait. The rules:
-//! - A group gets a placement once it has a chunk or, if the size of the file is known, before its first chunk is read.
-//! - One placement is requested at a time, so that no report arrives after the epoch of its group has risen.
-//! - Each placement request carries all reports of durable chunks. The number of open groups is limited so that the
-//!   reports fit.
-//! - If a primary is busy, the chunk is sent again after a short wait. After any other failure, the group gets a new
-//!   placement: transfers to the failed nodes are aborted, other transfers finish first, and durable chunks are
-//!   reported and kept. Other groups that would use the failed nodes get a new placement too.
+//! This is a pure state machine. Its owner reports events (`handle_…`) and calls
+//! [`UploadPlan::next_step`] until that returns a wait. The rules:
+//! - A group gets a placement once it has a chunk or, if the size of the file is known, before its
+//!   first chunk is read.
+//! - One placement is requested at a time, so that no report arrives after the epoch of its group
+//!   has risen.
+//! - Each placement request carries all reports of durable chunks. The number of open groups is
+//!   limited so that the reports fit.
+//! - If a primary is busy, the chunk is sent again after a short wait. After any other failure, the
+//!   group gets a new placement: transfers to the failed nodes are aborted, other transfers finish
+//!   first, and durable chunks are reported and kept. Other groups that would use the failed nodes
+//!   get a new placement too.
 //! - The upload fails if a group has made no progress for too long.
 
 use super::reaction::Reaction;
@@ -31,7 +35,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Number of times that a chunk is sent again to a busy storage node before the client asks for other nodes.
+/// Number of times that a chunk is sent again to a busy storage node before the client asks for
+/// other nodes.
 const BUSY_TRIES: u32 = 5;
 /// Minimum number of new placements that a group tries before the upload can fail.
 ///
@@ -49,7 +54,8 @@ pub(super) enum UploadStep {
     Wait(Option<Instant>),
 }
 
-/// The transfer of one chunk to its primary: the storage node that forwards the chunk to the other replicas.
+/// The transfer of one chunk to its primary: the storage node that forwards the chunk to the other
+/// replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ChunkWrite {
     /// The storage node to which the client sends the chunk.
@@ -88,7 +94,8 @@ pub(super) struct UploadPlan {
     patience: UploadTimeouts,
     groups: BTreeMap<GroupIndex, OpenGroup>,
     reports: PendingReports,
-    /// The chunks that were already stored when the upload began, because it resumes an interrupted one.
+    /// The chunks that were already stored when the upload began, because it resumes an interrupted
+    /// one.
     resume_state: Arc<ResumeState>,
     /// The group that is being read, and how many of its chunks were skipped as already stored.
     ///
@@ -100,11 +107,13 @@ pub(super) struct UploadPlan {
     has_source_ended: bool,
 }
 
-/// A group of up to 16 consecutive chunks, of which some are not durable yet or have not been read yet.
+/// A group of up to 16 consecutive chunks, of which some are not durable yet or have not been read
+/// yet.
 #[derive(Debug)]
 struct OpenGroup {
     placement: Option<GroupPlacement>,
-    /// Number of times that the storage nodes were replaced since a chunk of the group last became durable.
+    /// Number of times that the storage nodes were replaced since a chunk of the group last became
+    /// durable.
     changes: u32,
     /// Epoch (number) of the placement to request, or `None` if the current placement can be used.
     epoch_to_request: Option<Epoch>,
@@ -154,13 +163,14 @@ impl OpenGroup {
 
     /// Plans a new placement if the group's remaining chunks would go to a node in `blamed`.
     ///
-    /// These nodes have just failed, so there is no need to wait until this group's writes fail too.
+    /// These nodes have just failed, so there is no need to wait until this group's writes fail
+    /// too.
     fn avoid(&mut self, blamed: &[NodeId]) {
         let Some(placement) = &self.placement else { return };
 
         let uses_blamed_node = placement.nodes.iter().any(|node| blamed.contains(&node.node));
-        let may_send_to_it =
-            self.pending.is_empty() || self.pending.keys().any(|index| self.has_primary_in(*index, blamed));
+        let may_send_to_it = self.pending.is_empty()
+            || self.pending.keys().any(|index| self.has_primary_in(*index, blamed));
         if self.epoch_to_request.is_none() && uses_blamed_node && may_send_to_it {
             self.epoch_to_request = Some(placement.epoch.next());
             self.not_before = None;
@@ -212,10 +222,16 @@ impl UploadPlan {
         }
 
         // Nothing can start now. Wait until the earliest backoff ends.
-        let group_backoffs =
-            self.groups.values().filter(|group| group.epoch_to_request.is_some()).filter_map(|group| group.not_before);
-        let chunk_backoffs =
-            self.groups.values().flat_map(|group| group.pending.values()).filter_map(|chunk| chunk.not_before);
+        let group_backoffs = self
+            .groups
+            .values()
+            .filter(|group| group.epoch_to_request.is_some())
+            .filter_map(|group| group.not_before);
+        let chunk_backoffs = self
+            .groups
+            .values()
+            .flat_map(|group| group.pending.values())
+            .filter_map(|chunk| chunk.not_before);
         UploadStep::Wait(group_backoffs.chain(chunk_backoffs).filter(|at| *at > now).min())
     }
 
@@ -225,11 +241,15 @@ impl UploadPlan {
             return None;
         }
 
-        // Limit the number of placed groups, so that the reports of all of them fit into one request.
+        // Limit the number of placed groups, so that the reports of all of them fit into one
+        // request.
         let placed_groups = self.groups.values().filter(|group| group.placement.is_some()).count();
         let is_ready = |group: &OpenGroup| {
             let is_within_limit = group.placement.is_some() || placed_groups < REPORT_GROUPS_MAX;
-            group.epoch_to_request.is_some() && is_due(group.not_before, now) && !group.is_sending() && is_within_limit
+            group.epoch_to_request.is_some()
+                && is_due(group.not_before, now)
+                && !group.is_sending()
+                && is_within_limit
         };
         let (index, group) = self.groups.iter().find(|(_, group)| is_ready(group))?;
         let index = *index;
@@ -255,7 +275,10 @@ impl UploadPlan {
         for group in self.groups.values_mut().filter(|group| group.epoch_to_request.is_none()) {
             let Some(placement) = &group.placement else { continue };
             let is_ready = |chunk: &PendingChunk| !chunk.sending && is_due(chunk.not_before, now);
-            let Some((index, chunk)) = group.pending.iter_mut().find(|(_, chunk)| is_ready(chunk)) else { continue };
+            let Some((index, chunk)) = group.pending.iter_mut().find(|(_, chunk)| is_ready(chunk))
+            else {
+                continue;
+            };
             let (primary, _) = placement.primary_and_replicas(*index)?;
 
             chunk.sending = true;
@@ -263,7 +286,12 @@ impl UploadPlan {
 
             let patience = self.patience.node_patience(group.changes);
             let patience_ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
-            let request = WriteChunk { placement: placement.clone(), index: *index, length: chunk.length, patience_ms };
+            let request = WriteChunk {
+                placement: placement.clone(),
+                index: *index,
+                length: chunk.length,
+                patience_ms,
+            };
             return Some(ChunkWrite { primary, request, patience });
         }
 
@@ -278,9 +306,11 @@ impl UploadPlan {
         let pending = PendingChunk { length, sending: false, retries: 0, not_before: None };
         group.pending.insert(index, pending);
 
-        // If the file is known to have another group, open it now, so that its placement is ready in time.
+        // If the file is known to have another group, open it now, so that its placement is ready
+        // in time.
         let next_group = u64::from(index.group().0) + 1;
-        let has_next_group = self.chunks_total.is_some_and(|total| next_group * u64::from(CHUNKS_PER_GROUP) < total);
+        let has_next_group =
+            self.chunks_total.is_some_and(|total| next_group * u64::from(CHUNKS_PER_GROUP) < total);
         if has_next_group
             && let Ok(next_group) = u32::try_from(next_group).map(GroupIndex)
             && !self.resume_state.is_placed(next_group)
@@ -302,7 +332,8 @@ impl UploadPlan {
 
     /// Records that the next chunk is stored with different bytes.
     ///
-    /// `epoch` is the current epoch of its group. The caller then calls `handle_missing` for the same chunk.
+    /// `epoch` is the current epoch of its group. The caller then calls `handle_missing` for the
+    /// same chunk.
     pub(super) fn handle_differs(&mut self, index: ChunkIndex, epoch: Epoch) {
         self.open_group(index.group(), epoch.next());
     }
@@ -339,7 +370,8 @@ impl UploadPlan {
 
     /// Records a placement from the leader.
     ///
-    /// It is either the requested one, or the first group's placement that came with the new upload.
+    /// It is either the requested one, or the first group's placement that came with the new
+    /// upload.
     ///
     /// # Errors
     /// The placement was not requested, or has too few nodes.
@@ -352,7 +384,9 @@ impl UploadPlan {
         let node_count = placement.nodes.len();
         let quorum = placement.write_quorum.copies;
         if quorum == 0 || node_count < usize::from(quorum) {
-            return Err(ClientError::InvalidReply("a placement has fewer nodes than a write needs"));
+            return Err(ClientError::InvalidReply(
+                "a placement has fewer nodes than a write needs",
+            ));
         }
         if group.epoch_to_request.is_none_or(|epoch| placement.epoch < epoch) {
             return Err(ClientError::InvalidReply("a placement that was not requested"));
@@ -388,7 +422,8 @@ impl UploadPlan {
 
     /// Records that a chunk could not be written.
     ///
-    /// Returns the other chunks whose transfers the caller must abort. The plan sends these chunks again.
+    /// Returns the other chunks whose transfers the caller must abort. The plan sends these chunks
+    /// again.
     ///
     /// # Errors
     /// Writes of the chunk's group have kept failing for too long.
@@ -408,7 +443,11 @@ impl UploadPlan {
         let failing_since = *group.failing_since.get_or_insert(now);
         let waited = now.saturating_duration_since(failing_since);
         if waited >= self.patience.group && group.changes >= CHANGES_MIN {
-            return Err(ClientError::ChunkUnwritable { chunk: write.request.chunk(), waited, cause: failure });
+            return Err(ClientError::ChunkUnwritable {
+                chunk: write.request.chunk(),
+                waited,
+                cause: failure,
+            });
         }
 
         // Retry a busy primary a few times before replacing it.
@@ -454,7 +493,9 @@ impl UploadPlan {
         }
 
         for index in &cancelled_chunks {
-            if let Some(chunk) = self.groups.get_mut(&index.group()).and_then(|group| group.pending.get_mut(index)) {
+            if let Some(chunk) =
+                self.groups.get_mut(&index.group()).and_then(|group| group.pending.get_mut(index))
+            {
                 chunk.sending = false;
                 self.writes_in_flight -= 1;
             }
@@ -465,13 +506,18 @@ impl UploadPlan {
 
     /// Returns true if the source has ended and every chunk is durable.
     pub(super) fn is_complete(&self) -> bool {
-        self.has_source_ended && self.placing.is_none() && self.groups.values().all(|group| group.pending.is_empty())
+        self.has_source_ended
+            && self.placing.is_none()
+            && self.groups.values().all(|group| group.pending.is_empty())
     }
 
     /// Returns the remaining reports of durable chunks, which the commit carries to the leader.
     pub(super) fn take_last_reports(&mut self) -> Vec<GroupReport> {
         let reports = self.reports.take(None);
-        assert!(self.reports.take(None).is_empty(), "the reports of all open groups fit one request");
+        assert!(
+            self.reports.take(None).is_empty(),
+            "the reports of all open groups fit one request"
+        );
         reports
     }
 }

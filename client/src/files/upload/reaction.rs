@@ -22,7 +22,8 @@ impl Reaction {
     pub(super) fn to(failure: &TransferFailure, primary: NodeId) -> Reaction {
         match failure {
             TransferFailure::Call(CallError::Refused(refusal)) => match refusal {
-                // The write in progress may be an earlier one of this upload, whose connection broke unnoticed.
+                // The write in progress may be an earlier one of this upload, whose connection
+                // broke unnoticed.
                 Refusal::Overloaded | Refusal::WriteInProgress => Reaction::Retry,
                 Refusal::TooFewCopies { failed, .. } | Refusal::CopiesNotSpread { failed, .. } => {
                     Reaction::Replace { blamed: failed.clone() }
@@ -34,7 +35,9 @@ impl Reaction {
                 | Refusal::TokenInvalid => Reaction::Replace { blamed: Vec::new() },
                 _ => Reaction::Replace { blamed: vec![primary] },
             },
-            TransferFailure::Suspended | TransferFailure::Call(CallError::Rerouted) => Reaction::Retry,
+            TransferFailure::Suspended | TransferFailure::Call(CallError::Rerouted) => {
+                Reaction::Retry
+            }
             TransferFailure::Conflict => Reaction::Replace { blamed: Vec::new() },
             TransferFailure::Call(_)
             | TransferFailure::Stalled
@@ -57,19 +60,28 @@ mod tests {
     fn a_busy_primary_is_retried_and_a_broken_one_is_replaced() {
         assert_eq!(to_refusal(Refusal::Overloaded), Reaction::Retry);
         assert_eq!(to_refusal(Refusal::WriteInProgress), Reaction::Retry);
-        assert_eq!(Reaction::to(&TransferFailure::Call(CallError::Rerouted), NodeId(1)), Reaction::Retry);
+        assert_eq!(
+            Reaction::to(&TransferFailure::Call(CallError::Rerouted), NodeId(1)),
+            Reaction::Retry
+        );
 
         let replace_primary = Reaction::Replace { blamed: vec![NodeId(1)] };
-        for refusal in [Refusal::StoreFull, Refusal::StoreFailed, Refusal::Stopping, Refusal::Internal] {
+        for refusal in
+            [Refusal::StoreFull, Refusal::StoreFailed, Refusal::Stopping, Refusal::Internal]
+        {
             assert_eq!(to_refusal(refusal), replace_primary);
         }
-        assert_eq!(Reaction::to(&TransferFailure::Call(CallError::TimedOut), NodeId(1)), replace_primary);
+        assert_eq!(
+            Reaction::to(&TransferFailure::Call(CallError::TimedOut), NodeId(1)),
+            replace_primary
+        );
         assert_eq!(Reaction::to(&TransferFailure::Stalled, NodeId(1)), replace_primary);
     }
 
     #[test]
     fn a_primary_is_not_blamed_for_its_replicas() {
-        let refusal = Refusal::TooFewCopies { needed: 2, durable: 1, failed: vec![NodeId(2), NodeId(3)] };
+        let refusal =
+            Refusal::TooFewCopies { needed: 2, durable: 1, failed: vec![NodeId(2), NodeId(3)] };
         assert_eq!(to_refusal(refusal), Reaction::Replace { blamed: vec![NodeId(2), NodeId(3)] });
 
         for refusal in [Refusal::ConflictingContent, Refusal::TokenExpired, Refusal::TokenInvalid] {

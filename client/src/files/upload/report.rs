@@ -17,7 +17,8 @@ impl PendingReports {
 
     /// Removes and returns as many reports as fit into one request.
     ///
-    /// Reports about the group `urgent` come first, because the leader refuses them once that group has a new epoch.
+    /// Reports about the group `urgent` come first, because the leader refuses them once that group
+    /// has a new epoch.
     pub(super) fn take(&mut self, urgent: Option<GroupIndex>) -> Vec<GroupReport> {
         let mut keys: Vec<_> = self.0.keys().copied().collect();
         keys.sort_by_key(|(group, _)| Some(*group) != urgent);
@@ -56,7 +57,10 @@ mod tests {
         reports.add(Epoch(1), report(1));
 
         let batch = reports.take(None);
-        assert_eq!(batch.iter().map(|group| (group.group.0, group.chunks.len())).collect::<Vec<_>>(), [(0, 2), (1, 1)]);
+        assert_eq!(
+            batch.iter().map(|group| (group.group.0, group.chunks.len())).collect::<Vec<_>>(),
+            [(0, 2), (1, 1)]
+        );
         assert!(reports.take(None).is_empty());
     }
 

@@ -17,7 +17,8 @@ pub struct UploadRequest<'a> {
     pub size_hint: Option<u64>,
     /// Size of the chunks into which the file is split. The last chunk may be smaller.
     ///
-    /// The default is 4 MiB. With erasure coding it can be less, so that the chunks fill their stripes.
+    /// The default is 4 MiB. With erasure coding it can be less, so that the chunks fill their
+    /// stripes.
     pub chunk_size: Option<ChunkSize>,
     /// Number of replicas of each chunk. `None` uses the directory's or the cluster's setting.
     pub replication: Option<u8>,
@@ -25,10 +26,11 @@ pub struct UploadRequest<'a> {
     pub attributes: FileAttributes,
     /// Whether to replace an existing file that has this name.
     pub replace: Replace,
-    /// Number of chunks to send at once, at most [`PARALLEL_MAX`](crate::files::settings::PARALLEL_MAX).
+    /// Number of chunks to send at once, at most
+    /// [`PARALLEL_MAX`](crate::files::settings::PARALLEL_MAX).
     ///
-    /// If the chunks are large, fewer are sent, so that they use at most 64 MiB of memory. The default is
-    /// [`Client::parallel_chunks`](crate::Client::parallel_chunks).
+    /// If the chunks are large, fewer are sent, so that they use at most 64 MiB of memory. The
+    /// default is [`Client::parallel_chunks`](crate::Client::parallel_chunks).
     pub parallel: Option<usize>,
     /// Whether to resume an interrupted upload of the same file.
     pub resume: Resume,
@@ -38,9 +40,11 @@ pub struct UploadRequest<'a> {
 
 /// Whether a new upload resumes an interrupted one.
 ///
-/// The source must have a known size and be larger than one chunk. If the other upload is in fact still running, resuming makes it fail.
+/// The source must have a known size and be larger than one chunk. If the other upload is in fact
+/// still running, resuming makes it fail.
 ///
-/// The source is always compared with the checksums of all stored chunks. Chunks that differ are sent again.
+/// The source is always compared with the checksums of all stored chunks. Chunks that differ are
+/// sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Resume {
     /// Always starts from the beginning.
@@ -49,7 +53,8 @@ pub enum Resume {
     ///
     /// Starts from the beginning if the first chunk differs.
     SameTime,
-    /// Resumes an upload with the same name, size, chunk size and replication, whatever its modification time.
+    /// Resumes an upload with the same name, size, chunk size and replication, whatever its
+    /// modification time.
     AnyTime,
 }
 
@@ -70,7 +75,8 @@ pub struct StageRequest<'a> {
     pub parallel: Option<usize>,
     /// An additional limit on the memory for chunks, which other transfers can share.
     pub memory: Option<TransferMemory>,
-    /// The source file's modification time. Without it, the upload can neither resume nor be resumed.
+    /// The source file's modification time. Without it, the upload can neither resume nor be
+    /// resumed.
     pub source_time: Option<FileTime>,
     /// Whether to resume an interrupted upload of the same source file.
     pub resume: Resume,
@@ -102,14 +108,31 @@ impl StageRequest<'_> {
 
 impl<'a> From<&UploadRequest<'a>> for StageRequest<'a> {
     fn from(request: &UploadRequest<'a>) -> StageRequest<'a> {
-        let UploadRequest { size_hint, chunk_size, replication, parallel, resume, progress, .. } = *request;
+        let UploadRequest {
+            size_hint, chunk_size, replication, parallel, resume, progress, ..
+        } = *request;
         let target = request.replace.upload_target(request.name.clone().into());
 
-        // Make appends non-resumable. Otherwise a client that appends the same source could take over this upload.
-        let source_time = if request.replace == Replace::Append { None } else { Some(request.attributes.modified) };
+        // Make appends non-resumable. Otherwise a client that appends the same source could take
+        // over this upload.
+        let source_time = if request.replace == Replace::Append {
+            None
+        } else {
+            Some(request.attributes.modified)
+        };
 
         let memory = None;
-        StageRequest { target, size_hint, chunk_size, replication, parallel, memory, source_time, resume, progress }
+        StageRequest {
+            target,
+            size_hint,
+            chunk_size,
+            replication,
+            parallel,
+            memory,
+            source_time,
+            resume,
+            progress,
+        }
     }
 }
 

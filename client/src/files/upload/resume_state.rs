@@ -1,11 +1,12 @@
 //! Finds out what an interrupted upload has already stored.
 //!
-//! A group is up to 16 consecutive chunks that are stored on the same nodes. The epoch of a group is the number of this
-//! choice of nodes.
+//! A group is up to 16 consecutive chunks that are stored on the same nodes. The epoch of a group
+//! is the number of this choice of nodes.
 //!
-//! The state is collected once, before the first chunk is sent: page by page from the metadata leader and, for
-//! incomplete groups, from their storage nodes. Chunks that the nodes hold are reported to the leader at once, so that
-//! these chunks count even if the new upload is interrupted too. Only incomplete groups are kept in memory.
+//! The state is collected once, before the first chunk is sent: page by page from the metadata
+//! leader and, for incomplete groups, from their storage nodes. Chunks that the nodes hold are
+//! reported to the leader at once, so that these chunks count even if the new upload is interrupted
+//! too. Only incomplete groups are kept in memory.
 
 use crate::files::context::ClientContext;
 use crate::files::error::{ClientError, Subject};
@@ -18,7 +19,8 @@ use dfs_core::unit::ChunkSize;
 use dfs_core::wire::NodeAddress;
 use dfs_core::wire::chunk::{HeldChunkList, HeldChunks};
 use dfs_core::wire::metadata::{
-    AllocateGroup, ChunkReport, GroupReport, LocateUpload, ResumedUpload, UploadGroup, UploadPage, UploadTarget,
+    AllocateGroup, ChunkReport, GroupReport, LocateUpload, ResumedUpload, UploadGroup, UploadPage,
+    UploadTarget,
 };
 use dfs_transport::peers::{ConnectionClass, Destination};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -72,14 +74,17 @@ impl ResumeState {
         let mut next_group = 0;
 
         while next_group < resumed.groups {
-            let page = locate(client, interrupted, GroupIndex(next_group), resumed.groups - next_group).await?;
+            let page =
+                locate(client, interrupted, GroupIndex(next_group), resumed.groups - next_group)
+                    .await?;
             next_group += u32::try_from(page.len()).unwrap_or(u32::MAX);
             let node_lists = ask_nodes(client, interrupted, &page).await;
 
             for group in page {
                 let no_lists = Vec::new();
                 let lists = node_lists.get(&group.placement.group).unwrap_or(&no_lists);
-                let progress = resume::group_progress(&group, lists, interrupted.chunk_size, interrupted.size);
+                let progress =
+                    resume::group_progress(&group, lists, interrupted.chunk_size, interrupted.size);
                 resume_state.add(interrupted, &group, progress.there);
                 resume_state.first_checksum =
                     resume_state.first_checksum.or(first_chunk_checksum(&group, &progress.reports));
@@ -121,7 +126,10 @@ impl ResumeState {
     /// Returns true if the interrupted upload has stored the chunk.
     pub(super) fn has(&self, index: ChunkIndex) -> bool {
         self.is_placed(index.group())
-            && self.incomplete.get(&index.group()).is_none_or(|group| group.stored.has(index.slot()))
+            && self
+                .incomplete
+                .get(&index.group())
+                .is_none_or(|group| group.stored.has(index.slot()))
     }
 
     /// Returns true if the interrupted upload has a placement for this group.
@@ -140,25 +148,35 @@ impl ResumeState {
     fn add(&mut self, interrupted: &InterruptedUpload<'_>, group: &UploadGroup, stored: ChunkMask) {
         let all_chunks = resume::chunks_of(group, interrupted.chunk_size, interrupted.size);
         if !all_chunks.without(stored).is_empty() {
-            self.incomplete.insert(group.placement.group, IncompleteGroup { epoch: group.placement.epoch, stored });
+            self.incomplete.insert(
+                group.placement.group,
+                IncompleteGroup { epoch: group.placement.epoch, stored },
+            );
         }
 
         for slot in stored.slots() {
             let index = group.placement.group.chunk(slot);
             self.chunks += 1;
-            self.bytes += u64::from(interrupted.chunk_size.chunk_length(interrupted.size, u64::from(index.0)));
+            self.bytes += u64::from(
+                interrupted.chunk_size.chunk_length(interrupted.size, u64::from(index.0)),
+            );
         }
     }
 
     /// Creates a state for tests in which the first `groups` groups have a placement.
     ///
-    /// `incomplete` lists the groups with missing chunks, each as its index, epoch and stored chunks.
+    /// `incomplete` lists the groups with missing chunks, each as its index, epoch and stored
+    /// chunks.
     #[cfg(test)]
     pub(super) fn of(groups: u32, incomplete: &[(u32, u32, ChunkMask)]) -> ResumeState {
         let to_entry = |(group, epoch, stored): &(u32, u32, ChunkMask)| {
             (GroupIndex(*group), IncompleteGroup { epoch: Epoch(*epoch), stored: *stored })
         };
-        ResumeState { groups, incomplete: incomplete.iter().map(to_entry).collect(), ..ResumeState::default() }
+        ResumeState {
+            groups,
+            incomplete: incomplete.iter().map(to_entry).collect(),
+            ..ResumeState::default()
+        }
     }
 }
 
@@ -183,9 +201,15 @@ pub(super) async fn locate(
     let request = LocateUpload { blob: interrupted.blob, nonce: interrupted.nonce, first, limit };
     let page: UploadPage = client.leader.ask(&request, Subject::Upload(interrupted.target)).await?;
 
-    let in_order = page.groups.iter().zip(first.0..).all(|(group, index)| group.placement.group == GroupIndex(index));
+    let in_order = page
+        .groups
+        .iter()
+        .zip(first.0..)
+        .all(|(group, index)| group.placement.group == GroupIndex(index));
     if page.groups.is_empty() || page.groups.len() > limit as usize || !in_order {
-        return Err(ClientError::InvalidReply("a page of an upload has other groups than requested"));
+        return Err(ClientError::InvalidReply(
+            "a page of an upload has other groups than requested",
+        ));
     }
     Ok(page.groups)
 }
@@ -232,14 +256,20 @@ struct NodeChunks {
 /// Asks one storage node which chunks it holds.
 ///
 /// Stops after the first failure. Chunks that the node did not list are sent again.
-async fn ask_node(client: &ClientContext, node: NodeAddress, requests: Vec<HeldChunks>) -> Vec<NodeChunks> {
+async fn ask_node(
+    client: &ClientContext,
+    node: NodeAddress,
+    requests: Vec<HeldChunks>,
+) -> Vec<NodeChunks> {
     let to = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
     let mut lists = Vec::new();
 
     for request in requests {
         let deadline = Instant::now() + LIST_TIMEOUT;
         match client.peers.call(&to, ConnectionClass::Bulk, &request, deadline).await {
-            Ok(chunks) => lists.push(NodeChunks { node: node.node, group: request.placement.group, chunks }),
+            Ok(chunks) => {
+                lists.push(NodeChunks { node: node.node, group: request.placement.group, chunks })
+            }
             failed => {
                 tracing::info!(node = %node.node, ?failed, "a storage node did not list its chunks of the upload");
                 // An outdated token is not the node's fault.
@@ -263,7 +293,13 @@ async fn report(
     let Some(&GroupReport { group, epoch, .. }) = reports.first() else { return Ok(()) };
 
     // Reports travel with placement requests, so request a placement that already exists.
-    let request =
-        AllocateGroup { blob: interrupted.blob, nonce: interrupted.nonce, group, epoch, excluded: Vec::new(), reports };
+    let request = AllocateGroup {
+        blob: interrupted.blob,
+        nonce: interrupted.nonce,
+        group,
+        epoch,
+        excluded: Vec::new(),
+        reports,
+    };
     client.leader.ask(&request, Subject::Upload(interrupted.target)).await.map(drop)
 }

@@ -1,7 +1,7 @@
 //! Uploads small files, for which the metadata cluster writes one log entry instead of two.
 //!
-//! The client gets storage nodes, sends the only chunk, and commits it. Whenever that does not work, the file is
-//! uploaded like any other.
+//! The client gets storage nodes, sends the only chunk, and commits it. Whenever that does not
+//! work, the file is uploaded like any other.
 
 use super::chunker::Chunk;
 use super::plan::ChunkWrite;
@@ -22,7 +22,11 @@ use tokio::time::Instant;
 const TIME_MAX: Duration = Duration::from_millis(SMALL_FILE_MS);
 
 /// Returns true if the chunk `first` is the whole source, and counts as a small file.
-pub(super) fn is_small(request: &StageRequest<'_>, declared_size: Option<u64>, first: &Chunk) -> bool {
+pub(super) fn is_small(
+    request: &StageRequest<'_>,
+    declared_size: Option<u64>,
+    first: &Chunk,
+) -> bool {
     let length = first.sums.length;
     let is_whole = match declared_size {
         Some(size) => size == u64::from(length),
@@ -44,12 +48,19 @@ pub(super) async fn stage(
     let chunk_size = request.chunk_size();
     let size = chunk.sums.length;
 
-    // Fall back if the bandwidth limit leaves too little margin. The chunk shares the bandwidth with other transfers, and would have to be sent again if it missed `TIME_MAX`.
-    if client.sending.pacer.as_ref().is_some_and(|pacer| 4 * pacer.time_for(size.into()) > TIME_MAX) {
+    // Fall back if the bandwidth limit leaves too little margin. The chunk shares the bandwidth
+    // with other transfers, and would have to be sent again if it missed `TIME_MAX`.
+    if client.sending.pacer.as_ref().is_some_and(|pacer| 4 * pacer.time_for(size.into()) > TIME_MAX)
+    {
         return Ok(None);
     }
 
-    let prepare = PrepareBlob { target: request.target.clone(), chunk_size, replication: request.replication, size };
+    let prepare = PrepareBlob {
+        target: request.target.clone(),
+        chunk_size,
+        replication: request.replication,
+        size,
+    };
     // Wait for a send slot before asking for the leader's permit, which could expire meanwhile.
     let admission = client.sending.admit(size).await;
     let started_at = Instant::now();

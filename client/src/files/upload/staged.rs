@@ -16,7 +16,9 @@ impl StagedUpload {
         match &self.0 {
             None => 0,
             Some(UploadedBytes::Open(upload)) => upload.size,
-            Some(UploadedBytes::Small(upload) | UploadedBytes::Ahead(upload)) => upload.chunk.length.into(),
+            Some(UploadedBytes::Small(upload) | UploadedBytes::Ahead(upload)) => {
+                upload.chunk.length.into()
+            }
         }
     }
 

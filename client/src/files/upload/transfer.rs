@@ -1,11 +1,13 @@
 //! Sends one chunk to its primary: the storage node that forwards the chunk to the other replicas.
 //!
-//! The client accepts an acknowledgement only if it has the checksum of the chunk and names enough of the nodes that
-//! were chosen for the chunk: a write quorum, which is a majority in enough failure domains.
+//! The client accepts an acknowledgement only if it has the checksum of the chunk and names enough
+//! of the nodes that were chosen for the chunk: a write quorum, which is a majority in enough
+//! failure domains.
 //!
-//! While a primary works on a chunk, it sends a keep-alive every 250 ms, which also says whether bytes have arrived at the
-//! primary or its replicas. So a silent primary times out quickly. A primary that responds but makes no progress times out if
-//! other nodes are faster, or else after a long time. A transfer never times out while it makes progress.
+//! While a primary works on a chunk, it sends a keep-alive every 250 ms, which also says whether
+//! bytes have arrived at the primary or its replicas. So a silent primary times out quickly. A
+//! primary that responds but makes no progress times out if other nodes are faster, or else after a
+//! long time. A transfer never times out while it makes progress.
 
 use super::chunker::Chunk;
 use super::plan::ChunkWrite;
@@ -32,7 +34,8 @@ pub(super) async fn write_chunk(
     chunk: &Chunk,
     admission: Option<Admission<'_>>,
 ) -> Result<ChunkWritten, TransferFailure> {
-    // Pace an eager chunk before sending it. The client does not read the primary's keep-alives while it sends such a chunk, so it must not pause then.
+    // Pace an eager chunk before sending it. The client does not read the primary's keep-alives
+    // while it sends such a chunk, so it must not pause then.
     if is_eager(chunk)
         && let Some(pacer) = &client.sending.pacer
     {
@@ -45,7 +48,8 @@ pub(super) async fn write_chunk(
     let health = &client.peer_health;
     let primary = write.primary.node;
     let nodes = write.request.placement.nodes.iter().map(|assigned| assigned.node);
-    let patience = write.patience.max(health.patience_with(nodes).min(client.settings.stall_timeout));
+    let patience =
+        write.patience.max(health.patience_with(nodes).min(client.settings.stall_timeout));
 
     // The transfer may run on another thread, so it needs its own clones.
     let owned_write = write.clone();
@@ -88,16 +92,21 @@ async fn attempt(
 ) -> Result<ChunkWritten, TransferFailure> {
     let primary = write.primary;
     let stall = STALLS_PER_SILENCE * client.settings.stall_timeout;
-    let to = Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
+    let to =
+        Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
     let patience_ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
     let request = WriteChunk { patience_ms, ..write.request.clone() };
-    let exchange =
-        client.peers.open_transfer(&to, &request, TransferLimits { silence: patience, stall }, stall).await?;
+    let exchange = client
+        .peers
+        .open_transfer(&to, &request, TransferLimits { silence: patience, stall }, stall)
+        .await?;
     let connection = exchange.connection().clone();
 
-    // Abandon a stalled transfer early only if other nodes are faster. That detects a hanging disk, but tolerates a cluster that is slow as a whole.
-    let should_abandon =
-        |stalled_for| stalled_for >= stall || client.peer_health.others_are_quicker(primary.node, stalled_for);
+    // Abandon a stalled transfer early only if other nodes are faster. That detects a hanging disk,
+    // but tolerates a cluster that is slow as a whole.
+    let should_abandon = |stalled_for| {
+        stalled_for >= stall || client.peer_health.others_are_quicker(primary.node, stalled_for)
+    };
     tokio::select! {
         biased;
         outcome = deliver(client, exchange, chunk) => outcome,
@@ -111,7 +120,11 @@ fn is_eager(chunk: &Chunk) -> bool {
 }
 
 /// Sends the chunk's bytes if the primary needs them, and waits for its acknowledgement.
-async fn deliver(client: &ClientContext, exchange: Exchange, chunk: &Chunk) -> Result<ChunkWritten, TransferFailure> {
+async fn deliver(
+    client: &ClientContext,
+    exchange: Exchange,
+    chunk: &Chunk,
+) -> Result<ChunkWritten, TransferFailure> {
     let (mut to_primary, mut from_primary) = exchange.into_split();
     let is_eager = is_eager(chunk);
     if is_eager {
@@ -152,7 +165,8 @@ async fn deliver(client: &ClientContext, exchange: Exchange, chunk: &Chunk) -> R
         written = &mut listening => return Ok(written?),
         send_outcome = &mut sending => {
             if let Err(send_error) = send_outcome {
-                // A primary that refuses a chunk stops the transfer first, and then sends the reason.
+                // A primary that refuses a chunk stops the transfer first, and then sends the
+                // reason.
                 return match client.world.scope.timeout(REASON_WAIT, listening).await {
                     Ok(Err(reason @ CallError::Refused(_))) => Err(reason.into()),
                     _ => Err(send_error.into()),
@@ -165,7 +179,11 @@ async fn deliver(client: &ClientContext, exchange: Exchange, chunk: &Chunk) -> R
 }
 
 /// Sends the chunk's bytes and checksums, and finishes the stream.
-async fn send_bytes(to_primary: &mut SendHalf, chunk: &Chunk, pacer: Option<&Pacer>) -> Result<(), CallError> {
+async fn send_bytes(
+    to_primary: &mut SendHalf,
+    chunk: &Chunk,
+    pacer: Option<&Pacer>,
+) -> Result<(), CallError> {
     for piece in &chunk.pieces {
         let Some(pacer) = pacer else {
             to_primary.send_payload(piece.clone()).await?;
@@ -185,12 +203,17 @@ async fn send_bytes(to_primary: &mut SendHalf, chunk: &Chunk, pacer: Option<&Pac
 ///
 /// # Errors
 /// It has a wrong checksum, lacks a write quorum, or names a node outside the placement.
-fn check_written(placement: &GroupPlacement, chunk: &Chunk, written: &ChunkWritten) -> Result<(), TransferFailure> {
+fn check_written(
+    placement: &GroupPlacement,
+    chunk: &Chunk,
+    written: &ChunkWritten,
+) -> Result<(), TransferFailure> {
     if written.checksum != chunk.sums.checksum() {
         return Err(TransferFailure::WrongBytes);
     }
 
-    let placed_nodes: BTreeSet<NodeId> = placement.nodes.iter().map(|assigned| assigned.node).collect();
+    let placed_nodes: BTreeSet<NodeId> =
+        placement.nodes.iter().map(|assigned| assigned.node).collect();
     let holders: BTreeSet<NodeId> = written.holders.iter().copied().collect();
     let are_holders_distinct = holders.len() == written.holders.len();
     let has_all_proofs = written.proofs.len() == written.holders.len();

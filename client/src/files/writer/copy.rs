@@ -1,6 +1,7 @@
 //! Copies a file by committing a new file that has the source as its base.
 //!
-//! The copy normally shares the source's blobs. It uploads bytes only if the cluster does not share them.
+//! The copy normally shares the source's blobs. It uploads bytes only if the cluster does not share
+//! them.
 
 use super::FileChange;
 use super::merge::stage_from_file;
@@ -35,7 +36,13 @@ impl<'a> FileCopy<'a> {
         to: FilePath,
         replace: Replace,
     ) -> FileCopy<'a> {
-        FileCopy { client, source, to: ExpectedName::new(tree, to, replace), ranges: Vec::new(), staged: None }
+        FileCopy {
+            client,
+            source,
+            to: ExpectedName::new(tree, to, replace),
+            ranges: Vec::new(),
+            staged: None,
+        }
     }
 
     /// Makes the next commit upload the source's bytes instead of sharing its blobs.
@@ -61,7 +68,11 @@ impl<'a> FileCopy<'a> {
             ranges.push(EditedRange::hole((end..self.source.size).into()));
         }
 
-        self.ranges = if ranges.len() <= COMMIT_RANGES_MAX { ranges } else { EditedRange::all(self.source.size) };
+        self.ranges = if ranges.len() <= COMMIT_RANGES_MAX {
+            ranges
+        } else {
+            EditedRange::all(self.source.size)
+        };
         self.staged = None;
         Ok(())
     }

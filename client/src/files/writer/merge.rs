@@ -1,7 +1,7 @@
 //! Merges a file's extents by uploading their bytes again and committing the upload in their place.
 //!
-//! A merge works in steps, and each step starts from the file's current revision. A merge needs no lock, and can stop after any step.
-//! [`dfs_core::merge`] decides which bytes a step uploads.
+//! A merge works in steps, and each step starts from the file's current revision. A merge needs no
+//! lock, and can stop after any step. [`dfs_core::merge`] decides which bytes a step uploads.
 
 use super::{FileChange, FileWriter, Merging};
 use crate::files::context::ClientContext;
@@ -15,8 +15,8 @@ use dfs_core::limit::{MERGE_PAUSE_FACTOR, MERGE_PAUSE_MAX_MS, RANGE_EXTENTS_CROW
 use dfs_core::merge::{BlobUsage, MergeStep, is_wasteful, plan_join};
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{
-    Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, ExtentList, FileInfo, FileTarget, GroupPage,
-    UploadTarget,
+    Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, ExtentList, FileInfo,
+    FileTarget, GroupPage, UploadTarget,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,13 +49,19 @@ impl FileMerge {
     }
 
     /// Implements [`Client::merge`](crate::Client::merge).
-    pub(crate) async fn run(&mut self, client: &Arc<ClientContext>, is_background: bool) -> Result<(), ClientError> {
+    pub(crate) async fn run(
+        &mut self,
+        client: &Arc<ClientContext>,
+        is_background: bool,
+    ) -> Result<(), ClientError> {
         let merge = async {
             let file = Tree::new(Arc::clone(client)).stat(FileTarget::Inode(self.inode)).await?;
             let mut merger = Merger { client, file, is_background, is_written: false };
 
             // Remove each range only after it is merged, so that an interrupted merge can resume.
-            while let Some((offset, span)) = self.crowded.first_key_value().map(|(offset, span)| (*offset, *span)) {
+            while let Some((offset, span)) =
+                self.crowded.first_key_value().map(|(offset, span)| (*offset, *span))
+            {
                 merger.join_if_crowded(span).await?;
                 self.crowded.remove(&offset);
             }
@@ -68,7 +74,11 @@ impl FileMerge {
 }
 
 /// Reduces the number of extents in `span`, after a commit was refused for having too many.
-pub(super) fn make_space<'a>(writer: FileWriter<'a>, commit: &'a Commit, span: FileSpan) -> Merging<'a> {
+pub(super) fn make_space<'a>(
+    writer: FileWriter<'a>,
+    commit: &'a Commit,
+    span: FileSpan,
+) -> Merging<'a> {
     let client = writer.client;
     let merge = async move {
         let Some(target) = edited_file(&commit.target) else { return Ok(None) };
@@ -80,15 +90,25 @@ pub(super) fn make_space<'a>(writer: FileWriter<'a>, commit: &'a Commit, span: F
             return Ok(Some(merger.file));
         }
 
-        // The commit would remove these bytes anyway, so punch a hole instead of merging them. A large removal thus proceeds in parts, as on a local disk.
-        let is_expected_revision = commit.expect == Expect::Any || commit.expect == Expect::Revision(file.revision());
+        // The commit would remove these bytes anyway, so punch a hole instead of merging them. A
+        // large removal thus proceeds in parts, as on a local disk.
+        let is_expected_revision =
+            commit.expect == Expect::Any || commit.expect == Expect::Revision(file.revision());
         if is_expected_revision {
-            let whole = Commit::whole(CommitTarget::Inode(file.inode), Expect::Revision(file.revision()), file.size);
+            let whole = Commit::whole(
+                CommitTarget::Inode(file.inode),
+                Expect::Revision(file.revision()),
+                file.size,
+            );
             let ranges = Vec::from_iter(span.overlap((0..file.size).into()).map(EditedRange::hole));
             let commit = Commit { ranges, mode: CommitMode::InPlace, ..whole };
 
-            let mut punch_hole =
-                Rewrite { client, file: FileRevision::new(file), commit, staged: StagedUpload::default() };
+            let mut punch_hole = Rewrite {
+                client,
+                file: FileRevision::new(file),
+                commit,
+                staged: StagedUpload::default(),
+            };
             writer.write(&mut punch_hole).await?;
         }
         Ok(None)
@@ -98,7 +118,10 @@ pub(super) fn make_space<'a>(writer: FileWriter<'a>, commit: &'a Commit, span: F
 }
 
 /// Frees a file's mostly unused blobs by rewriting the parts that are still in use.
-pub(super) fn free_unused<'a>(client: &'a Arc<ClientContext>, target: &'a CommitTarget) -> Merging<'a> {
+pub(super) fn free_unused<'a>(
+    client: &'a Arc<ClientContext>,
+    target: &'a CommitTarget,
+) -> Merging<'a> {
     let merge = async move {
         let Some(target) = edited_file(target) else { return Ok(None) };
         let file = Tree::new(Arc::clone(client)).stat(target).await?;
@@ -122,7 +145,8 @@ fn edited_file(target: &CommitTarget) -> Option<FileTarget> {
 
 /// Returns true if a commit removes all of `span`, by truncating or by punching a hole.
 fn removes_span(commit: &Commit, span: FileSpan) -> bool {
-    let in_hole = commit.ranges.iter().any(|range| range.is_hole() && range.span.overlap(span) == Some(span));
+    let in_hole =
+        commit.ranges.iter().any(|range| range.is_hole() && range.span.overlap(span) == Some(span));
     commit.mode == CommitMode::InPlace && (in_hole || span.offset >= commit.size)
 }
 
@@ -176,7 +200,8 @@ impl Merger<'_> {
     ) -> Result<(), ClientError> {
         let mut offset = span.offset;
         while offset < span.end() {
-            let page = list_page(self.client, self.file.revision(), (offset..span.end()).into()).await?;
+            let page =
+                list_page(self.client, self.file.revision(), (offset..span.end()).into()).await?;
             visit(&page);
             offset = page.end;
         }
@@ -192,7 +217,8 @@ impl Merger<'_> {
         let mut offset = span.offset;
         while offset < span.end() {
             let step_start = Instant::now();
-            let page = list_page(self.client, self.file.revision(), (offset..span.end()).into()).await?;
+            let page =
+                list_page(self.client, self.file.revision(), (offset..span.end()).into()).await?;
             let MergeStep { spans, end } = plan(&page);
             offset = end;
             if spans.is_empty() {
@@ -205,7 +231,9 @@ impl Merger<'_> {
                 // Another writer is active, so pause to leave it most of the bandwidth.
                 let pause = step_start.elapsed() * MERGE_PAUSE_FACTOR;
                 sleep(pause.min(Duration::from_millis(MERGE_PAUSE_MAX_MS))).await;
-                self.file = Tree::new(Arc::clone(self.client)).stat(FileTarget::Inode(self.file.inode)).await?;
+                self.file = Tree::new(Arc::clone(self.client))
+                    .stat(FileTarget::Inode(self.file.inode))
+                    .await?;
             } else if self.is_background && self.file.links == 0 {
                 // Stop merging: the file is deleted, and no program seems to use it.
                 return Err(ClientError::NotFound { target: FileTarget::Inode(self.file.inode) });
@@ -217,7 +245,8 @@ impl Merger<'_> {
 
     /// Runs one step: uploads `spans` again, and commits them in place of their extents.
     async fn commit(&mut self, spans: Vec<FileSpan>) -> Result<(), ClientError> {
-        let whole = Commit::whole(CommitTarget::Inode(self.file.inode), Expect::Any, self.file.size);
+        let whole =
+            Commit::whole(CommitTarget::Inode(self.file.inode), Expect::Any, self.file.size);
         let base = Some(self.file.revision());
         let ranges = spans.into_iter().map(EditedRange::uploaded).collect();
         let commit = Commit { base, ranges, mode: CommitMode::Merge, ..whole };
@@ -229,7 +258,8 @@ impl Merger<'_> {
         };
 
         let result = FileWriter::new(self.client).write(&mut step).await;
-        // Abort the upload only after a definite failure. An unanswered commit may still take effect.
+        // Abort the upload only after a definite failure. An unanswered commit may still take
+        // effect.
         if result.as_ref().is_err_and(|error| error.kind() != ErrorKind::Unavailable) {
             step.staged.abort(self.client).await;
         }
@@ -263,7 +293,8 @@ impl FileChange for Rewrite<'_> {
 
     async fn stage(&mut self, commit: &mut Commit<()>) -> Result<StagedUpload, ClientError> {
         let target = UploadTarget::Inode(self.file.info.inode);
-        self.staged = stage_from_file(self.client, Arc::clone(&self.file), &commit.ranges, target).await?;
+        self.staged =
+            stage_from_file(self.client, Arc::clone(&self.file), &commit.ranges, target).await?;
         Ok(self.staged.clone())
     }
 
@@ -279,7 +310,8 @@ pub(super) async fn stage_from_file(
     ranges: &[EditedRange],
     target: UploadTarget,
 ) -> Result<StagedUpload, ClientError> {
-    let spans: Vec<FileSpan> = ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
+    let spans: Vec<FileSpan> =
+        ranges.iter().filter(|range| range.is_uploaded()).map(|range| range.span).collect();
     if spans.is_empty() {
         return Ok(StagedUpload::default());
     }

@@ -1,10 +1,12 @@
 //! Makes all commits of one write a single request, which takes effect at most once.
 //!
-//! The leader does not record refusals, so it can still execute a delayed duplicate of a refused commit. All commits of a write
-//! therefore share one request id. Their `first_tried` must not be later than such an execution. It should still be as late as
-//! possible, because a busy cluster keeps results for less than a minute:
+//! The leader does not record refusals, so it can still execute a delayed duplicate of a refused
+//! commit. All commits of a write therefore share one request id. Their `first_tried` must not be
+//! later than such an execution. It should still be as late as possible, because a busy cluster
+//! keeps results for less than a minute:
 //!
-//! - A refusal proves that no commit was executed before it, so the next commit uses the time just before the refused one.
+//! - A refusal proves that no commit was executed before it, so the next commit uses the time just
+//!   before the refused one.
 //! - If none of the refused commits can ever succeed, the next commit uses the current time.
 //! - A commit without a reply proves nothing, so the next commit keeps the same `first_tried`.
 
@@ -19,9 +21,11 @@ use std::collections::BTreeSet;
 #[derive(Debug)]
 pub struct CommitTries {
     id: RequestId,
-    /// A cluster time from before the last refused commit, or the `first_tried` of a commit without a reply.
+    /// A cluster time from before the last refused commit, or the `first_tried` of a commit without
+    /// a reply.
     refused_at: ClusterTime,
-    /// The uploads of the failed commits that could still succeed. `None` stands for commits without an upload.
+    /// The uploads of the failed commits that could still succeed. `None` stands for commits
+    /// without an upload.
     undecided: BTreeSet<Option<BlobNumber>>,
     /// The upload whose last chunk reports the leader has recorded.
     reported: Option<BlobNumber>,
@@ -63,16 +67,25 @@ impl CommitTries {
     }
 
     /// Records a failed commit. `before` is a cluster time from before it was sent.
-    pub(super) fn handle_refused(&mut self, commit: &Commit, error: &ClientError, before: ClusterTime) {
+    pub(super) fn handle_refused(
+        &mut self,
+        commit: &Commit,
+        error: &ClientError,
+        before: ClusterTime,
+    ) {
         let blob = commit.upload.as_ref().map(|upload| match upload {
             UploadedBytes::Open(upload) => upload.blob,
-            UploadedBytes::Small(upload) | UploadedBytes::Ahead(upload) => upload.prepared.placement.blob.number,
+            UploadedBytes::Small(upload) | UploadedBytes::Ahead(upload) => {
+                upload.prepared.placement.blob.number
+            }
         });
 
-        self.refused_at = if error.kind() == ErrorKind::Unavailable { self.first_tried(before) } else { before };
+        self.refused_at =
+            if error.kind() == ErrorKind::Unavailable { self.first_tried(before) } else { before };
 
         match error {
-            // The commit stays undecided: a delayed duplicate can succeed if the target's replication is changed back.
+            // The commit stays undecided: a delayed duplicate can succeed if the target's
+            // replication is changed back.
             ClientError::Refused(Refusal::PreparedForOtherTarget) => {
                 self.undecided.insert(blob);
             }
@@ -80,7 +93,8 @@ impl CommitTries {
             _ if error.needs_new_upload() && blob.is_some() => {
                 self.undecided.remove(&blob);
             }
-            // This commit can never succeed. A file can return to an old name, but not to an old revision.
+            // This commit can never succeed. A file can return to an old name, but not to an old
+            // revision.
             ClientError::Replaced { .. } if matches!(commit.target, CommitTarget::Inode(_)) => {}
             _ => {
                 self.undecided.insert(blob);
@@ -104,8 +118,10 @@ mod tests {
 
     /// Returns a commit of an open upload that has one group report.
     fn commit(blob: u64) -> Commit {
-        let reports = vec![GroupReport { group: GroupIndex(0), epoch: Epoch::FIRST, chunks: Vec::new() }];
-        let upload = FinishedUpload { blob: BlobNumber(blob), nonce: UploadNonce(1), size: 1, reports };
+        let reports =
+            vec![GroupReport { group: GroupIndex(0), epoch: Epoch::FIRST, chunks: Vec::new() }];
+        let upload =
+            FinishedUpload { blob: BlobNumber(blob), nonce: UploadNonce(1), size: 1, reports };
         Commit {
             upload: Some(UploadedBytes::Open(upload)),
             ..Commit::whole(CommitTarget::Inode(InodeId(2)), Expect::Any, 1)
@@ -133,13 +149,23 @@ mod tests {
         assert_eq!(first_tried(&[]), NOW.0);
         assert_eq!(first_tried(&[(7, pending.clone()), (7, pending.clone())]), 2);
         assert_eq!(first_tried(&[(7, pending), (7, Refusal::CopiesLost)]), NOW.0);
-        assert_eq!(first_tried(&[(7, Refusal::TooManyExtents { span: (0..1).into() }), (8, Refusal::CopiesLost)]), 2);
+        assert_eq!(
+            first_tried(&[
+                (7, Refusal::TooManyExtents { span: (0..1).into() }),
+                (8, Refusal::CopiesLost)
+            ]),
+            2
+        );
         assert_eq!(first_tried(&[(7, Refusal::Replaced)]), NOW.0);
     }
 
     #[test]
     fn commits_after_one_without_a_reply_keep_its_time() {
-        let tries = after(&[(7, Refusal::Replaced), (7, Refusal::DeadlineExceeded), (7, Refusal::Unavailable)]);
+        let tries = after(&[
+            (7, Refusal::Replaced),
+            (7, Refusal::DeadlineExceeded),
+            (7, Refusal::Unavailable),
+        ]);
         assert_eq!((tries.is_undecided(), tries.first_tried(NOW).0), (true, 2));
     }
 

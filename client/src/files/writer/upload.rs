@@ -10,8 +10,8 @@ use dfs_core::range::FileSpan;
 use dfs_core::refusal::Refusal;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes, FileInfo, FilePath,
-    FileTarget, NewInode, NewObject, UploadTarget,
+    AttributeChange, Commit, CommitMode, CommitTarget, EditedRange, Expect, FileAttributes,
+    FileInfo, FilePath, FileTarget, NewInode, NewObject, UploadTarget,
 };
 
 /// What a write does if a file with the same name already exists.
@@ -100,7 +100,12 @@ enum Place<'a> {
 
 impl<'a> Destination<'a> {
     /// A new file with the name `path`, or the end of the file with that name.
-    pub(crate) fn name(tree: &'a Tree, path: FilePath, replace: Replace, new: NewInode) -> Destination<'a> {
+    pub(crate) fn name(
+        tree: &'a Tree,
+        path: FilePath,
+        replace: Replace,
+        new: NewInode,
+    ) -> Destination<'a> {
         Destination(Place::Name(ExpectedName::new(tree, path, replace), new))
     }
 
@@ -156,24 +161,34 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
     async fn plan(&mut self) -> Result<Commit<()>, ClientError> {
         Ok(match &mut self.destination {
             Place::Name(name, new) => {
-                let whole = Commit::whole(CommitTarget::Path(name.path.clone(), *new), name.expect().await?, 0);
+                let whole = Commit::whole(
+                    CommitTarget::Path(name.path.clone(), *new),
+                    name.expect().await?,
+                    0,
+                );
                 match name.replace {
                     Replace::Append => Commit { mode: CommitMode::Append, ..whole },
                     Replace::Never | Replace::Unchanged | Replace::Any => whole,
                 }
             }
-            Place::Object(object, FileAttributes { modified, accessed, mode, owner, .. }) => Commit {
-                attributes: AttributeChange {
-                    modified: Some(*modified),
-                    accessed: *accessed,
-                    mode: *mode,
-                    owner: *owner,
-                    clears_set_id: false,
-                },
-                ..Commit::whole(CommitTarget::Object(object.clone()), Expect::Any, 0)
-            },
+            Place::Object(object, FileAttributes { modified, accessed, mode, owner, .. }) => {
+                Commit {
+                    attributes: AttributeChange {
+                        modified: Some(*modified),
+                        accessed: *accessed,
+                        mode: *mode,
+                        owner: *owner,
+                        clears_set_id: false,
+                    },
+                    ..Commit::whole(CommitTarget::Object(object.clone()), Expect::Any, 0)
+                }
+            }
             Place::Range { file, .. } => {
-                let whole = Commit::whole(CommitTarget::Inode(file.inode), Expect::Revision(file.revision()), 0);
+                let whole = Commit::whole(
+                    CommitTarget::Inode(file.inode),
+                    Expect::Revision(file.revision()),
+                    0,
+                );
                 Commit { mode: CommitMode::InPlace, size: file.size, ..whole }
             }
         })
@@ -195,7 +210,8 @@ impl<S: Source> FileChange for SourceUpload<'_, S> {
             commit.ranges = data.iter().copied().map(EditedRange::uploaded).collect();
             commit.size = *size;
         } else if staged.size() > 0 {
-            let end = offset.checked_add(staged.size()).ok_or(ClientError::Refused(Refusal::TooLarge))?;
+            let end =
+                offset.checked_add(staged.size()).ok_or(ClientError::Refused(Refusal::TooLarge))?;
             commit.ranges = vec![EditedRange::uploaded(FileSpan::from(offset..end))];
             commit.size = commit.size.max(end);
             commit.attributes.modified = Some(modified);

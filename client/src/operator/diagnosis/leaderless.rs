@@ -16,23 +16,33 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
 
     let responding = members.len();
     let total = leadership.members.len();
-    let voters = members.iter().filter(|member| member.votes != Some(false) && member.fault.is_none()).count();
+    let voters = members
+        .iter()
+        .filter(|member| member.votes != Some(false) && member.fault.is_none())
+        .count();
     if 2 * voters > total {
         return problem(
-            format!("{responding} of {total} metadata nodes respond and should soon elect a leader"),
+            format!(
+                "{responding} of {total} metadata nodes respond and should soon elect a leader"
+            ),
             "try again",
         );
     }
 
-    let too_few_votes = format!("{voters} of {total} metadata nodes can vote, and a majority is needed");
-    if let Some((node, fault)) = members.iter().find_map(|member| Some((member.node, member.fault?))) {
+    let too_few_votes =
+        format!("{voters} of {total} metadata nodes can vote, and a majority is needed");
+    if let Some((node, fault)) =
+        members.iter().find_map(|member| Some((member.node, member.fault?)))
+    {
         return problem(too_few_votes, &format!("{} {fault}", NodeName::metadata(node)));
     }
 
-    // A node without a vote has lost its metadata, except in a new cluster, where no node has a vote yet.
+    // A node without a vote has lost its metadata, except in a new cluster, where no node has a
+    // vote yet.
     let wiped_nodes = if leadership.cluster.is_some() { responding - voters } else { 0 };
     if wiped_nodes == 0 {
-        let message = format!("{responding} of {total} metadata nodes respond, and a majority is needed");
+        let message =
+            format!("{responding} of {total} metadata nodes respond, and a majority is needed");
         return problem(message, "start the others");
     }
 
@@ -42,8 +52,12 @@ pub(super) fn explain(leadership: &Leadership, members: &[&NodeDescription]) -> 
     }
 
     let message = format!(
-        "{wiped_nodes} of {total} metadata nodes have lost their metadata, so the others cannot elect a leader"
+        "{wiped_nodes} of {total} metadata nodes have lost their metadata, so the others cannot \
+         elect a leader"
     );
     let command = Some("dfs-cli meta recover --help".to_owned());
-    Problem { command, ..problem(message, "start them with their old disks, or recover the metadata") }
+    Problem {
+        command,
+        ..problem(message, "start them with their old disks, or recover the metadata")
+    }
 }

@@ -12,12 +12,15 @@ use dfs_core::refusal::Refusal;
 use dfs_core::repair::WaitReason;
 use dfs_core::settings::write_quorum;
 use dfs_core::unit::{ByteCount, count};
-use dfs_core::wire::metadata::{ClusterSummary, Health, MemberFault, MetadataNodeInfo, MirrorStatus, UnhealthyNode};
+use dfs_core::wire::metadata::{
+    ClusterSummary, Health, MemberFault, MetadataNodeInfo, MirrorStatus, UnhealthyNode,
+};
 
 /// A message names at most this many nodes.
 const NAMED_NODES_MAX: usize = 4;
 /// The advice for a cluster in which no metadata node responds.
-pub(super) const START_MEMBERS: &str = "start the metadata nodes; if they run, check their addresses and the network";
+pub(super) const START_MEMBERS: &str =
+    "start the metadata nodes; if they run, check their addresses and the network";
 /// The `dfs-cli` arguments that show how to recover the metadata.
 const RECOVER: &str = "meta recover --help";
 /// The `dfs-cli` arguments that replace the cluster's signing key.
@@ -62,13 +65,20 @@ fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, R
     match (fault, failure) {
         (MirrorFault::Unconfirmed, _) => (
             format!(
-                "{name} is read-only since a recovery, because the sites of its mirror may have switched after the backup"
+                "{name} is read-only since a recovery, because the sites of its mirror may have \
+                 switched after the backup"
             ),
-            run("look at `dfs-cli mirror status` at both sites; if its role is right, confirm it", "confirm"),
+            run(
+                "look at `dfs-cli mirror status` at both sites; if its role is right, confirm it",
+                "confirm",
+            ),
         ),
         (MirrorFault::Differs, _) => (
             format!("the mirror of {name} differs from its source"),
-            run("`dfs-cli mirror verify` names the files; report this bug, and repair the copy", "resync"),
+            run(
+                "`dfs-cli mirror verify` names the files; report this bug, and repair the copy",
+                "resync",
+            ),
         ),
         (MirrorFault::Fails, Some(failure)) => {
             (format!("the mirror of {name} fails: {}", failure.message), advise(&failure.advice))
@@ -78,7 +88,8 @@ fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, R
                 run("it is paused; resume it", "resume")
             } else if activity.is_none() {
                 run(
-                    "no machine runs it; start the service on one that `dfs-cli mirror add` has given the keys",
+                    "no machine runs it; start the service on one that `dfs-cli mirror add` has \
+                     given the keys",
                     "status",
                 )
             } else {
@@ -95,12 +106,14 @@ fn mirror_fault(status: Option<&MirrorStatus>, fault: MirrorFault) -> (String, R
 fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
     // The counts are lower bounds if more chunks need repair than the leader tracks.
     let at_least = if summary.repair.more { "at least " } else { "" };
-    let chunks_have = |chunks: &u64| format!("{at_least}{}", count(*chunks, "chunk has", "chunks have"));
+    let chunks_have =
+        |chunks: &u64| format!("{at_least}{}", count(*chunks, "chunk has", "chunks have"));
 
     match problem {
         Reported::MetadataOutdated(node) => (
             format!(
-                "the metadata is an old copy: {node} has seen later changes, so files are neither served nor deleted"
+                "the metadata is an old copy: {node} has seen later changes, so files are neither \
+                 served nor deleted"
             ),
             advise("keep all data directories, and recover the metadata").run(RECOVER),
         ),
@@ -109,16 +122,23 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 "{} another recovery of the metadata that outranks this one",
                 count(*nodes, "storage node knows", "storage nodes know")
             ),
-            advise("start the metadata of that recovery, or recover again while the storage nodes are running")
-                .run(RECOVER),
+            advise(
+                "start the metadata of that recovery, or recover again while the storage nodes \
+                 are running",
+            )
+            .run(RECOVER),
         ),
         Reported::UnknownChunks(bytes) => (
             format!("storage nodes keep {bytes} of files that a recovery has lost"),
-            advise("if you miss files, recover a newer backup; otherwise free the space").run("meta discard-unknown"),
+            advise("if you miss files, recover a newer backup; otherwise free the space")
+                .run("meta discard-unknown"),
         ),
         Reported::CopiesUnchecked => (
             "the leader has not finished its search for missing and misplaced copies".to_owned(),
-            advise("wait: it searches after each election, the death of a node, and a change of the hosts"),
+            advise(
+                "wait: it searches after each election, the death of a node, and a change of the \
+                 hosts",
+            ),
         ),
         Reported::ChunksUnavailable(chunks) => (
             format!("{at_least}{} cannot be read", count(*chunks, "chunk", "chunks")),
@@ -132,7 +152,8 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             (format!("{} too few copies", chunks_have(chunks)), missing_copies(summary))
         }
         Reported::StorageDisksHang(nodes) => {
-            let remedy = advise_on_first(nodes, summary, "check the disk, or drain the node", "drain");
+            let remedy =
+                advise_on_first(nodes, summary, "check the disk, or drain the node", "drain");
             (format!("the disk of {} does not respond", storage_names(nodes, summary)), remedy)
         }
         Reported::NoSpaceForBackup(nodes) => (
@@ -149,9 +170,14 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 count(*nodes, "metadata node has", "metadata nodes have"),
                 member_names(summary, |node| node.differs)
             ),
-            advise("it is usually rebuilt from the leader within a minute; otherwise its log says what it waits for"),
+            advise(
+                "it is usually rebuilt from the leader within a minute; otherwise its log says \
+                 what it waits for",
+            ),
         ),
-        Reported::MetadataNodeFaulty(node, fault) => faulty_member(NodeName::metadata(*node), *fault),
+        Reported::MetadataNodeFaulty(node, fault) => {
+            faulty_member(NodeName::metadata(*node), *fault)
+        }
         Reported::StorageNodesDegraded(_) => degraded_storage(summary),
         Reported::HostDown(outage) => host_down(outage),
         Reported::DiskFailed(node) => failed_disk(*node, summary),
@@ -160,14 +186,21 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             (format!("uploads cannot be acknowledged: {reason}"), refused_uploads(reason, summary))
         }
         Reported::FewHosts(1) => (
-            "all storage nodes are on one host: files survive the loss of a disk, but not of the host".to_owned(),
+            "all storage nodes are on one host: files survive the loss of a disk, but not of the \
+             host"
+                .to_owned(),
             advise("for production, add storage nodes on other hosts"),
         ),
         Reported::FewHosts(hosts) => (
-            format!("the storage nodes are on only {hosts} hosts, so the copies of an acknowledgement share hosts"),
+            format!(
+                "the storage nodes are on only {hosts} hosts, so the copies of an acknowledgement \
+                 share hosts"
+            ),
             advise("add storage nodes on other hosts"),
         ),
-        Reported::Incomplete { metadata_nodes, storage_hosts } => incomplete(*metadata_nodes, *storage_hosts),
+        Reported::Incomplete { metadata_nodes, storage_hosts } => {
+            incomplete(*metadata_nodes, *storage_hosts)
+        }
         Reported::IssuerExposed(node) => (
             format!(
                 "the removed {} knows the key with which the cluster signs certificates",
@@ -176,15 +209,23 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             advise("replace that key").run(ROTATE),
         ),
         Reported::IssuerLost => (
-            "a recovery has lost the key with which the cluster signs, so nobody can join or renew".to_owned(),
+            "a recovery has lost the key with which the cluster signs, so nobody can join or renew"
+                .to_owned(),
             advise("give it a new one").run(ROTATE),
         ),
         Reported::RevocationsAwaited(nodes) => (
-            format!("after the recovery, clients wait for the revocation lists of {}", storage_names(nodes, summary)),
-            advise("start these nodes; if they are lost, name them with --without").run("certs admit"),
+            format!(
+                "after the recovery, clients wait for the revocation lists of {}",
+                storage_names(nodes, summary)
+            ),
+            advise("start these nodes; if they are lost, name them with --without")
+                .run("certs admit"),
         ),
         Reported::KeysWaiting(keys) => (
-            format!("the cluster refuses {} that it has not known since its recovery", count(*keys, "key", "keys")),
+            format!(
+                "the cluster refuses {} that it has not known since its recovery",
+                count(*keys, "key", "keys")
+            ),
             advise("admit or revoke each").run("certs admit"),
         ),
         Reported::KeysUnknown(nodes) => (
@@ -192,7 +233,8 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
                 "a recovery has lost the record of {}, whose certificates are no longer renewed",
                 storage_names(nodes, summary)
             ),
-            advise("use the recovery key on each of these machines").run("certs renew --recovery-key recovery.key"),
+            advise("use the recovery key on each of these machines")
+                .run("certs renew --recovery-key recovery.key"),
         ),
         Reported::WriteDomainsLowered(domains) => (
             format!(
@@ -202,28 +244,37 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             advise("raise the setting when enough hosts are back")
                 .run(format!("settings set write_domains_max={}", write_quorum(REPLICATION_MAX))),
         ),
-        Reported::NoLeader => ("the metadata nodes have no leader".to_owned(), advise("start those that are down")),
+        Reported::NoLeader => {
+            ("the metadata nodes have no leader".to_owned(), advise("start those that are down"))
+        }
         Reported::Unreachable => ("no metadata node responds".to_owned(), advise(START_MEMBERS)),
         Reported::CertificateExpires(node, expires) => (
             format!("the certificate of {node} is valid only until {}", rfc3339(*expires)),
-            advise("renew the certificates; running nodes load them by themselves").run("certs renew --help"),
+            advise("renew the certificates; running nodes load them by themselves")
+                .run("certs renew --help"),
         ),
         Reported::AuthorityExpires(expires) => (
             format!("the certificate of the authority is valid only until {}", rfc3339(*expires)),
-            advise("create a new authority, issue all certificates again and restart all nodes").run("certs ca --help"),
+            advise("create a new authority, issue all certificates again and restart all nodes")
+                .run("certs ca --help"),
         ),
         Reported::ChunksOnOneHost(chunks) => {
             (format!("{} all copies on one host", chunks_have(chunks)), missing_copies(summary))
         }
         Reported::MajorityOnOneHost(host) => (
-            format!("the cluster stops without the host {host}, because the metadata nodes elsewhere are no majority"),
-            advise("add a metadata node on another host, and then remove one of this host").run("meta --help"),
+            format!(
+                "the cluster stops without the host {host}, because the metadata nodes elsewhere \
+                 are no majority"
+            ),
+            advise("add a metadata node on another host, and then remove one of this host")
+                .run("meta --help"),
         ),
         Reported::NoRecentBackup => no_recent_backup(summary),
         Reported::MetadataDisksFull(nodes) => (
             format!("the disk of {} is nearly full", metadata_names(nodes)),
             advise(
-                "make room there: uploads need a majority of metadata nodes with room, and a node ends when its disk is full",
+                "make room there: uploads need a majority of metadata nodes with room, and a node \
+                 ends when its disk is full",
             ),
         ),
         Reported::StorageDisksFull(nodes) => {
@@ -233,7 +284,9 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             format!("the log of {} is far behind that of the leader", metadata_names(nodes)),
             advise("check its disk and its network; see the progress").run("nodes"),
         ),
-        Reported::DrainStuck(reason) => (format!("a drain cannot continue: {reason}"), stuck_drain(summary)),
+        Reported::DrainStuck(reason) => {
+            (format!("a drain cannot continue: {reason}"), stuck_drain(summary))
+        }
         Reported::RepairIndexIncomplete(groups) => (
             format!(
                 "an index of the metadata lacks {}, so missing copies are found late",
@@ -243,7 +296,8 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::RevocationsFull => (
             "the revocation list is full, so no key can be revoked and no user removed".to_owned(),
-            advise("create a new authority, and issue all certificates again").run("certs ca --help"),
+            advise("create a new authority, and issue all certificates again")
+                .run("certs ca --help"),
         ),
         Reported::SessionsNearlyFull(sessions) => (
             format!("{sessions} of {SESSIONS_MAX} sessions are in use, so mounts may get no locks"),
@@ -265,17 +319,22 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             "files with a single copy are lost with its disk".to_owned(),
             advise("if that is not intended, give them more copies").run("replication --help"),
         ),
-        Reported::SpaceLow => {
-            (format!("less than {SPACE_LOW_PERCENT} % of the space for files is free"), free_space(summary))
-        }
+        Reported::SpaceLow => (
+            format!("less than {SPACE_LOW_PERCENT} % of the space for files is free"),
+            free_space(summary),
+        ),
         Reported::QuotasNearlyFull(quotas) => (
             format!("{} full or nearly full", count(*quotas, "quota is", "quotas are")),
-            advise("raise the limits, or have the users delete files; list the quotas").run("quota"),
+            advise("raise the limits, or have the users delete files; list the quotas")
+                .run("quota"),
         ),
         Reported::SnapshotsLate(roots) => (
             format!("{} missed a snapshot", count(*roots, "schedule has", "schedules have")),
-            advise("check the clock of the leader, and release held snapshots if there are too many; list them")
-                .run("snapshot list"),
+            advise(
+                "check the clock of the leader, and release held snapshots if there are too many; \
+                 list them",
+            )
+            .run("snapshot list"),
         ),
         Reported::MirrorFaulty(root, fault) => {
             let status = summary.mirrors.iter().find(|mirror| mirror.place.root == *root);
@@ -283,12 +342,19 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         }
         Reported::WastefulFiles(quotas, files) => {
             let names = files.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-            let worst = if names.is_empty() { String::new() } else { format!("; the worst: {names}") };
+            let worst =
+                if names.is_empty() { String::new() } else { format!("; the worst: {names}") };
             let quotas = count(*quotas, "quota", "quotas");
             (
-                format!("edited files keep so many unused bytes that writes below {quotas} may fail{worst}"),
-                advise("write to these files again, which merges them, or raise the limit; list the quotas")
-                    .run("quota"),
+                format!(
+                    "edited files keep so many unused bytes that writes below {quotas} may \
+                     fail{worst}"
+                ),
+                advise(
+                    "write to these files again, which merges them, or raise the limit; list the \
+                     quotas",
+                )
+                .run("quota"),
             )
         }
         Reported::StorageNodesDraining(nodes) => (
@@ -299,16 +365,25 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
             advise_on_first(
                 nodes,
                 summary,
-                "remove a drained node, so that freeing space does not wait for it; see what is left",
+                "remove a drained node, so that freeing space does not wait for it; see what is \
+                 left",
                 "why",
             ),
         ),
         Reported::StorageNodesSlow(nodes) => (
             format!("other nodes report {} as slow", storage_names(nodes, summary)),
-            advise_on_first(nodes, summary, "check the disk and the network; see the reports", "nodes"),
+            advise_on_first(
+                nodes,
+                summary,
+                "check the disk and the network; see the reports",
+                "nodes",
+            ),
         ),
         Reported::StorageDiskErrors(nodes) => (
-            format!("the disk of {} has returned errors or wrong bytes", storage_names(nodes, summary)),
+            format!(
+                "the disk of {} has returned errors or wrong bytes",
+                storage_names(nodes, summary)
+            ),
             advise_on_first(
                 nodes,
                 summary,
@@ -318,17 +393,24 @@ fn describe(problem: &Reported, summary: &ClusterSummary) -> (String, Remedy) {
         ),
         Reported::ParityDisputed(nodes) => (
             format!(
-                "{} computed different bytes for the same stripe in the last day; none of them were stored",
+                "{} computed different bytes for the same stripe in the last day; none of them \
+                 were stored",
                 storage_names(nodes, summary)
             ),
-            advise("test the memory of these hosts; if one is named again and again, drain it").run("drain --help"),
+            advise("test the memory of these hosts; if one is named again and again, drain it")
+                .run("drain --help"),
         ),
-        Reported::CodingHeldBack(obstacle) => {
-            (format!("erasure coding converts no data: {obstacle}"), advise("see what waits").run("erasure status"))
-        }
+        Reported::CodingHeldBack(obstacle) => (
+            format!("erasure coding converts no data: {obstacle}"),
+            advise("see what waits").run("erasure status"),
+        ),
         Reported::UpgradeNotFinalized(level) => (
-            format!("the cluster has format level {}, and the build of its leader supports {level}", summary.level),
-            advise("finalize the upgrade when all nodes have the new release; see which do").run("upgrade status"),
+            format!(
+                "the cluster has format level {}, and the build of its leader supports {level}",
+                summary.level
+            ),
+            advise("finalize the upgrade when all nodes have the new release; see which do")
+                .run("upgrade status"),
         ),
     }
 }
@@ -347,14 +429,19 @@ fn failed_disk(node: NodeId, summary: &ClusterSummary) -> (String, Remedy) {
         return (message, advise("replace it").run("disks replace --help"));
     };
 
-    let advice = format!("mount a new disk there, or the old one if it works; then, on {}", disk.host);
+    let advice =
+        format!("mount a new disk there, or the old one if it works; then, on {}", disk.host);
     let command = format!("disks replace {}", argument(disk.disk.directory.clone()));
     (disk_failure(disk), advise(advice).run(command))
 }
 
 fn gateways_down(nodes: &[NodeId], summary: &ClusterSummary) -> (String, Remedy) {
     let gateways = summary.gateways.iter().filter(|gateway| nodes.contains(&gateway.address.node));
-    let names = list(gateways.map(|gateway| format!("gateway-{} on {}", gateway.address.node, gateway.host)).collect());
+    let names = list(
+        gateways
+            .map(|gateway| format!("gateway-{} on {}", gateway.address.node, gateway.host))
+            .collect(),
+    );
 
     let remedy = advise("start the service on that machine; check it there").run("doctor");
     (format!("no S3 requests are served by {names}"), remedy)
@@ -366,31 +453,47 @@ fn no_recent_backup(summary: &ClusterSummary) -> (String, Remedy) {
             "the latest backup of the metadata is {} old, and freeing space needs a newer one",
             rough_time(age_ms)
         ),
-        None => "no storage node reports a backup of the metadata, and freeing space needs one".to_owned(),
+        None => "no storage node reports a backup of the metadata, and freeing space needs one"
+            .to_owned(),
     };
 
-    let advice = "if this lasts, read the logs of the storage nodes, and check `backups` in their data directories; save one yourself";
+    let advice = "if this lasts, read the logs of the storage nodes, and check `backups` in their \
+                  data directories; save one yourself";
     (message, advise(advice).run("meta backup metadata.backup"))
 }
 
 fn host_down(HostOutage { host, disks, members, repair_in }: &HostOutage) -> (String, Remedy) {
-    let members = if members.is_empty() { String::new() } else { format!(" and {}", metadata_names(members)) };
+    let members = if members.is_empty() {
+        String::new()
+    } else {
+        format!(" and {}", metadata_names(members))
+    };
     let repair = match repair_in {
         Some(delay) => format!("repair waits for it for another {}", span(*delay)),
         None => "repair replaces its copies where there is room".to_owned(),
     };
 
     (
-        format!("the host {host} is down, with {}{members}; {repair}", count(*disks, "disk", "disks")),
-        advise("start it or its service, and stop no other host; if it will not return, see how to remove it")
-            .run("nodes remove --help"),
+        format!(
+            "the host {host} is down, with {}{members}; {repair}",
+            count(*disks, "disk", "disks")
+        ),
+        advise(
+            "start it or its service, and stop no other host; if it will not return, see how to \
+             remove it",
+        )
+        .run("nodes remove --help"),
     )
 }
 
 /// Formats a duration in whole minutes, or in whole hours from two hours on.
 fn rough_time(time_ms: u64) -> String {
     let minutes = time_ms / 60_000;
-    if minutes < 120 { count(minutes, "minute", "minutes") } else { count(minutes / 60, "hour", "hours") }
+    if minutes < 120 {
+        count(minutes, "minute", "minutes")
+    } else {
+        count(minutes / 60, "hour", "hours")
+    }
 }
 
 /// Returns advice on freeing space on storage nodes.
@@ -399,34 +502,44 @@ fn rough_time(time_ms: u64) -> String {
 fn free_space(summary: &ClusterSummary) -> Remedy {
     let add_disk = "add a disk with `dfs-cli disks add`";
     let pending = match (summary.pending_deletion_bytes, summary.freeing_waits) {
-        (bytes @ 1.., Some(wait)) => format!("freeing {} waits for {wait}; for more, ", ByteCount(bytes)),
+        (bytes @ 1.., Some(wait)) => {
+            format!("freeing {} waits for {wait}; for more, ", ByteCount(bytes))
+        }
         (0, _) | (_, None) => String::new(),
     };
 
     // Point to the snapshots or the trash, whichever uses more space.
     if *summary.snapshot_bytes > summary.restorable_bytes {
         let size = ByteCount(*summary.snapshot_bytes);
-        advise(format!("{pending}{add_disk}, or delete snapshots, which keep {size}; list them")).run("snapshot list")
+        advise(format!("{pending}{add_disk}, or delete snapshots, which keep {size}; list them"))
+            .run("snapshot list")
     } else if summary.restorable_bytes > 0 {
         let size = ByteCount(summary.restorable_bytes);
-        advise(format!("{pending}{add_disk}, or `dfs-cli purge` deleted files, which take {size}; list them"))
-            .run("list --deleted")
+        advise(format!(
+            "{pending}{add_disk}, or `dfs-cli purge` deleted files, which take {size}; list them"
+        ))
+        .run("list --deleted")
     } else {
-        advise(format!("{pending}{add_disk}, or delete files and `dfs-cli purge` them; see what uses the space"))
-            .run("du")
+        advise(format!(
+            "{pending}{add_disk}, or delete files and `dfs-cli purge` them; see what uses the \
+             space"
+        ))
+        .run("du")
     }
 }
 
 fn refused_uploads(reason: &Refusal, summary: &ClusterSummary) -> Remedy {
     match reason {
         Refusal::MetadataFull => advise(
-            "make room on the disks of the metadata nodes, and start those that are down; reads and deletes still work",
+            "make room on the disks of the metadata nodes, and start those that are down; reads \
+             and deletes still work",
         ),
         Refusal::QuotaExceeded(_) => {
             advise("raise the quota of the root, or delete files; list the quotas").run("quota")
         }
         Refusal::DisksFull { .. } | Refusal::DisksFullWithSnapshots { .. } => free_space(summary),
-        _ => advise("start the storage nodes that are down, or add nodes; see their state").run("nodes"),
+        _ => advise("start the storage nodes that are down, or add nodes; see their state")
+            .run("nodes"),
     }
 }
 
@@ -434,7 +547,8 @@ fn stuck_drain(summary: &ClusterSummary) -> Remedy {
     if summary.has(ProblemKind::StorageDisksFull) {
         return free_space(summary);
     }
-    advise("start the storage nodes that are down, add one, or cancel the drain; see their state").run("nodes")
+    advise("start the storage nodes that are down, add one, or cancel the drain; see their state")
+        .run("nodes")
 }
 
 /// Describes a cluster that has too few machines to survive the loss of one.
@@ -450,7 +564,8 @@ fn incomplete(metadata_nodes: u64, storage_hosts: u64) -> (String, Remedy) {
         needs.push(count(missing_hosts, "more machine with disks", "more machines with disks"));
     }
 
-    let (role, uses) = if missing_nodes > 0 { ("metadata", missing_nodes) } else { ("storage", missing_hosts) };
+    let (role, uses) =
+        if missing_nodes > 0 { ("metadata", missing_nodes) } else { ("storage", missing_hosts) };
     (
         format!("to work without any one machine, the cluster needs {}", needs.join(" and ")),
         advise("run `dfs-cli join INVITATION --data DIR` on each new machine; make the invitation")
@@ -462,7 +577,11 @@ fn incomplete(metadata_nodes: u64, storage_hosts: u64) -> (String, Remedy) {
 fn missing_copies(summary: &ClusterSummary) -> Remedy {
     // Find the reason that blocks the most chunks, ignoring chunks that are already lost.
     let is_lost = |reason| matches!(reason, WaitReason::NoCopyLeft | WaitReason::LastCopyBad);
-    let obstacles = summary.repair.held_back.iter().filter(|(reason, _)| reason.is_stuck() && !is_lost(**reason));
+    let obstacles = summary
+        .repair
+        .held_back
+        .iter()
+        .filter(|(reason, _)| reason.is_stuck() && !is_lost(**reason));
     let reason = obstacles.max_by_key(|(_, chunks)| **chunks).map(|(reason, _)| *reason);
 
     let all_nodes_alive = summary.storage_alive == summary.storage_nodes;
@@ -472,13 +591,20 @@ fn missing_copies(summary: &ClusterSummary) -> Remedy {
     };
     if summary.has(ProblemKind::StorageDisksFull) && all_nodes_alive && needs_space {
         let remedy = free_space(summary);
-        return Remedy { advice: format!("disks are full, and repair needs room: {}", remedy.advice), ..remedy };
+        return Remedy {
+            advice: format!("disks are full, and repair needs room: {}", remedy.advice),
+            ..remedy
+        };
     }
 
     let advice = match reason {
         None => "wait for repair, and stop no other node".to_owned(),
-        Some(WaitReason::Maintenance) => "start the node that is in maintenance, or end its maintenance".to_owned(),
-        Some(WaitReason::HostAway) => "repair waits for a host that is expected back; stop no other host".to_owned(),
+        Some(WaitReason::Maintenance) => {
+            "start the node that is in maintenance, or end its maintenance".to_owned()
+        }
+        Some(WaitReason::HostAway) => {
+            "repair waits for a host that is expected back; stop no other host".to_owned()
+        }
         Some(reason @ WaitReason::NoSource) => format!("{reason}: start them"),
         Some(reason) => format!("{reason}: start the storage nodes that are down, or add one"),
     };
@@ -487,15 +613,21 @@ fn missing_copies(summary: &ClusterSummary) -> Remedy {
 
 /// Describes the metadata nodes that do not replicate or do not vote.
 fn degraded_members(nodes: u64, summary: &ClusterSummary) -> (String, Remedy) {
-    let names = metadata_names(&summary.degraded_members().map(|node| node.address.node).collect::<Vec<_>>());
-    let message =
-        format!("{} not replicating or not voting: {names}", count(nodes, "metadata node is", "metadata nodes are"));
+    let names = metadata_names(
+        &summary.degraded_members().map(|node| node.address.node).collect::<Vec<_>>(),
+    );
+    let message = format!(
+        "{} not replicating or not voting: {names}",
+        count(nodes, "metadata node is", "metadata nodes are")
+    );
 
     let remedy = match summary.degraded_members().find(|node| !node.responds()) {
-        Some(node) => {
-            advise(format!("start {}, and stop no other metadata node", NodeName::metadata(node.address.node)))
-        }
-        None => advise("stop no other metadata node until all have caught up; see their progress").run("nodes"),
+        Some(node) => advise(format!(
+            "start {}, and stop no other metadata node",
+            NodeName::metadata(node.address.node)
+        )),
+        None => advise("stop no other metadata node until all have caught up; see their progress")
+            .run("nodes"),
     };
     (message, remedy)
 }
@@ -507,14 +639,19 @@ fn faulty_member(node: NodeName, fault: MemberFault) -> (String, Remedy) {
             format!("{node} cannot store log entries: its disk hangs"),
             advise("check or replace its disk, and stop no other metadata node"),
         ),
-        MemberFault::Stalled => (format!("{node} responds, but stores no log entries"), advise("read its log")),
+        MemberFault::Stalled => {
+            (format!("{node} responds, but stores no log entries"), advise("read its log"))
+        }
         MemberFault::HasLostEntries => (
-            format!("{node} has committed changes that the leader lacks, and may have their only copy"),
+            format!(
+                "{node} has committed changes that the leader lacks, and may have their only copy"
+            ),
             advise("keep its data directory, and recover the metadata").run(RECOVER),
         ),
-        MemberFault::RunsTwice(address) => {
-            (format!("{node} runs twice"), advise(format!("stop the process at {address}, which has no vote")))
-        }
+        MemberFault::RunsTwice(address) => (
+            format!("{node} runs twice"),
+            advise(format!("stop the process at {address}, which has no vote")),
+        ),
     }
 }
 
@@ -523,14 +660,22 @@ fn degraded_storage(summary: &ClusterSummary) -> (String, Remedy) {
     let nodes: Vec<&UnhealthyNode> = summary.degraded_storage().collect();
     let name = |node: &UnhealthyNode| summary.label(node.address.node);
 
-    let message = list(nodes.iter().map(|node| format!("{} {}", name(node), StorageFault::of(node).state)).collect());
-    let more = if summary.storage_troubled_more > 0 { "; other nodes have problems too" } else { "" };
+    let message = list(
+        nodes
+            .iter()
+            .map(|node| format!("{} {}", name(node), StorageFault::of(node).state))
+            .collect(),
+    );
+    let more =
+        if summary.storage_troubled_more > 0 { "; other nodes have problems too" } else { "" };
 
     let advice = |node: &UnhealthyNode| StorageFault::of(node).advice;
     let remedy = match nodes[..] {
         [] => advise("see the state of all nodes").run("nodes"),
-        [node] => advise(format!("{}; see the details", advice(node))).run(format!("why {}", argument(name(node)))),
-        [node, ..] => advise(format!("begin with {}: {}; see all nodes", name(node), advice(node))).run("nodes"),
+        [node] => advise(format!("{}; see the details", advice(node)))
+            .run(format!("why {}", argument(name(node)))),
+        [node, ..] => advise(format!("begin with {}: {}; see all nodes", name(node), advice(node)))
+            .run("nodes"),
     };
     (message + more, remedy)
 }
@@ -547,7 +692,9 @@ impl StorageFault {
         let (state, advice) = match node.health {
             Health::Dead => ("is dead", "start it again, or remove it if it will not return"),
             Health::Suspect => ("is silent", "start it if it is down; otherwise check its network"),
-            _ if node.unreachable.is_some() => ("is unreachable for other nodes", "check its network and firewall"),
+            _ if node.unreachable.is_some() => {
+                ("is unreachable for other nodes", "check its network and firewall")
+            }
             _ => ("is read-only", "its disk has failed or hangs: check or replace it"),
         };
         StorageFault { state, advice }

@@ -16,7 +16,8 @@ use dfs_transport::peers::UnreachableReason::{OwnCertificate, PeerCertificate};
 /// The advice for an invitation that does not work.
 pub const NEW_INVITATION: &str = "ask an administrator for a new one: dfs-cli invite --help";
 /// The advice for clock skew between machines.
-pub const SET_CLOCK: &str = "set the clock that is wrong, and keep it right: timedatectl set-ntp true";
+pub const SET_CLOCK: &str =
+    "set the clock that is wrong, and keep it right: timedatectl set-ntp true";
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
@@ -44,7 +45,8 @@ impl From<ClientError> for Failure {
 /// Returns the advice for a name that does not exist.
 pub fn where_to_look(name: &[u8]) -> &'static str {
     if name.contains(&b'*') {
-        "names in the cluster take no wildcards; use a directory with -r, or --prefix for `ls` and `rm`"
+        "names in the cluster take no wildcards; use a directory with -r, or --prefix for `ls` and \
+         `rm`"
     } else {
         "see `dfs-cli ls` for the names that exist"
     }
@@ -56,7 +58,8 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Settings(cause) => return Some(cause.fix()),
         ClientError::Refused(Refusal::AccessDenied { user, right, .. }) => {
             return Some(format!(
-                "an administrator, or a user with `manage` there, can run: dfs-cli grant DIRECTORY --user {user} --allow {right}"
+                "an administrator, or a user with `manage` there, can run: dfs-cli grant \
+                 DIRECTORY --user {user} --allow {right}"
             ));
         }
         ClientError::Refused(Refusal::NotObserver { user }) => {
@@ -74,11 +77,16 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Refused(Refusal::UnknownUser { .. }) => {
             "see `dfs-cli users list`, or add it with `dfs-cli users add`"
         }
-        ClientError::Refused(Refusal::UserExists { .. }) => "`dfs-cli users issue` makes another client file for it",
+        ClientError::Refused(Refusal::UserExists { .. }) => {
+            "`dfs-cli users issue` makes another client file for it"
+        }
         ClientError::Refused(Refusal::UserRemoved { .. }) => "choose another name",
-        ClientError::Refused(Refusal::TooManyGrants) => "put the users into a group, and grant the rights to that",
+        ClientError::Refused(Refusal::TooManyGrants) => {
+            "put the users into a group, and grant the rights to that"
+        }
         ClientError::ClusterFile(ClusterFileError::Missing { .. }) => {
-            "start one with `dfs-cli cluster up` or `dfs-cli init`, use one with `dfs-cli join`, or choose another with --cluster"
+            "start one with `dfs-cli cluster up` or `dfs-cli init`, use one with `dfs-cli join`, \
+             or choose another with --cluster"
         }
         ClientError::ClusterFile(_) => "a cluster file needs addresses, ca, certificate and key",
         ClientError::Identity(IdentityError::ExposedKey { .. }) => return None,
@@ -86,26 +94,39 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::Unreachable {
             cause:
                 CallError::Unreachable(
-                    OwnCertificate(CertificateFault::Expired) | PeerCertificate(CertificateFault::Expired),
+                    OwnCertificate(CertificateFault::Expired)
+                    | PeerCertificate(CertificateFault::Expired),
                 ),
             ..
         } => {
-            "a machine needs `dfs-cli certs renew --recovery-key FILE`, an administrator `dfs-cli certs admin`, and a user a new invitation; see `dfs-cli certs renew --help`"
+            "a machine needs `dfs-cli certs renew --recovery-key FILE`, an administrator `dfs-cli \
+             certs admin`, and a user a new invitation; see `dfs-cli certs renew --help`"
         }
-        ClientError::Unreachable { .. } => "check that the cluster is running and that the addresses are right",
-        ClientError::Unavailable { .. } => "a majority of the metadata nodes must be running: see `dfs-cli status`",
+        ClientError::Unreachable { .. } => {
+            "check that the cluster is running and that the addresses are right"
+        }
+        ClientError::Unavailable { .. } => {
+            "a majority of the metadata nodes must be running: see `dfs-cli status`"
+        }
         ClientError::NotFound { target } => where_to_look(target.to_string().as_bytes()),
-        ClientError::NameExists { .. } => "choose another name, delete the file first, or replace it with --overwrite",
-        ClientError::Replaced { .. } => "run the same command again to replace what the file has now",
+        ClientError::NameExists { .. } => {
+            "choose another name, delete the file first, or replace it with --overwrite"
+        }
+        ClientError::Replaced { .. } => {
+            "run the same command again to replace what the file has now"
+        }
         ClientError::TooFewNodes { .. } => "see `dfs-cli nodes` and start those that are missing",
         ClientError::Refused(Refusal::DisksFull { .. }) => {
-            "delete files and `dfs-cli purge` them, or add a storage node; `dfs-cli df` shows the space"
+            "delete files and `dfs-cli purge` them, or add a storage node; `dfs-cli df` shows the \
+             space"
         }
         ClientError::Refused(Refusal::DisksFullWithSnapshots { .. }) => {
-            "add a disk, delete files and `dfs-cli purge` them, or delete snapshots; see `dfs-cli snapshot list`"
+            "add a disk, delete files and `dfs-cli purge` them, or delete snapshots; see `dfs-cli \
+             snapshot list`"
         }
         ClientError::TooFewDomains(_) => {
-            "see `dfs-cli nodes` and start those that are missing, or accept the risk with the setting write_domains_max"
+            "see `dfs-cli nodes` and start those that are missing, or accept the risk with the \
+             setting write_domains_max"
         }
         ClientError::Refused(Refusal::DomainNeeded(_)) => {
             "add a storage node there first, or accept the risk with the setting write_domains_max"
@@ -128,18 +149,23 @@ fn hint(error: &ClientError) -> Option<String> {
             "add a storage node first, or lower the setting replication"
         }
         ClientError::Refused(Refusal::NotPermitted) => {
-            "use a client certificate; changing settings, nodes and users needs one with the role admin"
+            "use a client certificate; changing settings, nodes and users needs one with the role \
+             admin"
         }
         ClientError::Refused(Refusal::RecoveryNeeded) => {
             "keep all data directories, and see `dfs-cli meta recover --help`"
         }
         ClientError::QuotaExceeded(excess) if excess.reserved > 0 => {
-            "`dfs-cli list --all` shows unfinished uploads, and `dfs-cli abort` gives them up; or delete files"
+            "`dfs-cli list --all` shows unfinished uploads, and `dfs-cli abort` gives them up; or \
+             delete files"
         }
         ClientError::QuotaExceeded(_) => {
-            "delete files (`dfs-cli du` shows where they are), or have it raised with `dfs-cli quota`"
+            "delete files (`dfs-cli du` shows where they are), or have it raised with `dfs-cli \
+             quota`"
         }
-        ClientError::Refused(Refusal::TrashFull) => "close deleted files in mounts, and try again in a few minutes",
+        ClientError::Refused(Refusal::TrashFull) => {
+            "close deleted files in mounts, and try again in a few minutes"
+        }
         ClientError::Refused(Refusal::TooManyUploads) => {
             "`dfs-cli list --all` shows them, and `dfs-cli abort` gives them up"
         }
@@ -147,20 +173,28 @@ fn hint(error: &ClientError) -> Option<String> {
             "a file has several names (hard links); copy it, and delete the source"
         }
         ClientError::Refused(Refusal::RevocationsAwaited { .. }) => {
-            "start them; if they are lost, the administrator of the recovery runs `dfs-cli certs admit --without NODE`"
+            "start them; if they are lost, the administrator of the recovery runs `dfs-cli certs \
+             admit --without NODE`"
         }
         ClientError::Refused(Refusal::Revoked) => "ask an admin for a new client file",
-        ClientError::Refused(Refusal::TooManyRevocations) => "create a new authority, and issue all certificates again",
+        ClientError::Refused(Refusal::TooManyRevocations) => {
+            "create a new authority, and issue all certificates again"
+        }
         ClientError::Refused(Refusal::Overloaded) => "try again later",
         ClientError::Refused(Refusal::MetadataFull) => "free space on their disks, or delete files",
         ClientError::Refused(Refusal::NodeSilent) => {
             "start it (without the service: with --join), and check its address and certificate"
         }
-        ClientError::Refused(Refusal::MajorityNeeded { .. }) => "start the other metadata nodes first",
-        ClientError::Refused(Refusal::OutcomeUnknown) => {
-            "the command was suspended or idle for too long; look at the current state before you run it again"
+        ClientError::Refused(Refusal::MajorityNeeded { .. }) => {
+            "start the other metadata nodes first"
         }
-        ClientError::Refused(Refusal::CopiesPending { .. }) => "`dfs-cli status` shows what repair waits for",
+        ClientError::Refused(Refusal::OutcomeUnknown) => {
+            "the command was suspended or idle for too long; look at the current state before you \
+             run it again"
+        }
+        ClientError::Refused(Refusal::CopiesPending { .. }) => {
+            "`dfs-cli status` shows what repair waits for"
+        }
         ClientError::Refused(Refusal::CopiesLost | Refusal::CopiesConfined) => {
             "run the same command again; only the lost chunks are sent again"
         }
@@ -175,8 +209,12 @@ fn hint(error: &ClientError) -> Option<String> {
 
 fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
     Some(match refusal {
-        MirrorRefusal::ReadOnly => "write at the other site; an administrator sees which with `dfs-cli mirror status`",
-        MirrorRefusal::NotSource | MirrorRefusal::NotTarget | MirrorRefusal::IsTarget => "see `dfs-cli mirror status`",
+        MirrorRefusal::ReadOnly => {
+            "write at the other site; an administrator sees which with `dfs-cli mirror status`"
+        }
+        MirrorRefusal::NotSource | MirrorRefusal::NotTarget | MirrorRefusal::IsTarget => {
+            "see `dfs-cli mirror status`"
+        }
         MirrorRefusal::Paused => "run `dfs-cli mirror resume`",
         MirrorRefusal::Unconfirmed => "see `dfs-cli mirror confirm --help`",
         MirrorRefusal::RoundOpen | MirrorRefusal::NoCheckpoint => {
@@ -186,11 +224,17 @@ fn mirror_hint(refusal: &MirrorRefusal) -> Option<&'static str> {
         MirrorRefusal::NotEmpty | MirrorRefusal::Diverged => {
             "--keep NAME saves its present state as a held snapshot, and goes on"
         }
-        MirrorRefusal::TooManyUsers => "remove the user of a site that is gone: dfs-cli users remove NAME",
-        MirrorRefusal::TooManySnapshots => "release those that are held; see `dfs-cli snapshot list`",
+        MirrorRefusal::TooManyUsers => {
+            "remove the user of a site that is gone: dfs-cli users remove NAME"
+        }
+        MirrorRefusal::TooManySnapshots => {
+            "release those that are held; see `dfs-cli snapshot list`"
+        }
         MirrorRefusal::NestedRoot => "see `dfs-cli snapshot list`",
         MirrorRefusal::Superseded => "run the same command again",
-        MirrorRefusal::OtherUser | MirrorRefusal::Versioning | MirrorRefusal::IsCheckpoint => return None,
+        MirrorRefusal::OtherUser | MirrorRefusal::Versioning | MirrorRefusal::IsCheckpoint => {
+            return None;
+        }
     })
 }
 
@@ -201,12 +245,18 @@ fn bucket_hint(refusal: &BucketRefusal) -> Option<String> {
         }
         BucketRefusal::RemovedBucketsFull => "an administrator can run: dfs-cli purge -r BUCKET",
         BucketRefusal::NoSuchBucket => "see `dfs-cli s3 bucket list`",
-        BucketRefusal::NameTaken => "choose another name; `dfs-cli s3 bucket adopt` makes a directory a bucket",
-        BucketRefusal::NotEmpty => "delete its objects and versions first, or keep its files with --keep-files",
-        BucketRefusal::IsBucket => "`dfs-cli s3 bucket remove --keep-files` makes it an ordinary directory",
-        BucketRefusal::NoSuchAccessKey | BucketRefusal::AccessKeyExists | BucketRefusal::TooManyAccessKeys => {
-            "see `dfs-cli s3 key list`"
+        BucketRefusal::NameTaken => {
+            "choose another name; `dfs-cli s3 bucket adopt` makes a directory a bucket"
         }
+        BucketRefusal::NotEmpty => {
+            "delete its objects and versions first, or keep its files with --keep-files"
+        }
+        BucketRefusal::IsBucket => {
+            "`dfs-cli s3 bucket remove --keep-files` makes it an ordinary directory"
+        }
+        BucketRefusal::NoSuchAccessKey
+        | BucketRefusal::AccessKeyExists
+        | BucketRefusal::TooManyAccessKeys => "see `dfs-cli s3 key list`",
         _ => return None,
     };
     Some(advice.to_owned())
@@ -214,19 +264,24 @@ fn bucket_hint(refusal: &BucketRefusal) -> Option<String> {
 
 fn join_hint(refusal: &JoinRefusal) -> Option<&'static str> {
     Some(match refusal {
-        JoinRefusal::UnknownInvitation | JoinRefusal::Expired | JoinRefusal::UsedUp | JoinRefusal::Revoked => {
-            NEW_INVITATION
-        }
+        JoinRefusal::UnknownInvitation
+        | JoinRefusal::Expired
+        | JoinRefusal::UsedUp
+        | JoinRefusal::Revoked => NEW_INVITATION,
         JoinRefusal::OtherRole => "disks need an invitation for storage or metadata",
         JoinRefusal::ClockDiffers(_) => SET_CLOCK,
         JoinRefusal::NoIssuer => {
-            "use `dfs-cli certs issue` and `dfs-cli users add`; `dfs-cli init` creates a cluster with invitations"
+            "use `dfs-cli certs issue` and `dfs-cli users add`; `dfs-cli init` creates a cluster \
+             with invitations"
         }
         JoinRefusal::TooManyInvitations => "wait until some expire, and give one several --uses",
         JoinRefusal::UnknownHost => {
-            "`dfs-cli certs list` shows the hosts; after a recovery, run `dfs-cli certs renew --recovery-key FILE` on the machine"
+            "`dfs-cli certs list` shows the hosts; after a recovery, run `dfs-cli certs renew \
+             --recovery-key FILE` on the machine"
         }
-        JoinRefusal::HostHasNode(_) => "remove it first, with `dfs-cli nodes remove` or `dfs-cli meta remove`",
+        JoinRefusal::HostHasNode(_) => {
+            "remove it first, with `dfs-cli nodes remove` or `dfs-cli meta remove`"
+        }
         _ => return None,
     })
 }
@@ -234,9 +289,13 @@ fn join_hint(refusal: &JoinRefusal) -> Option<&'static str> {
 /// Converts the error of a directory request into a failure that names the directory.
 pub fn of_directory(error: ClientError, name: &FileName) -> Failure {
     match error {
-        ClientError::NotFound { .. } => Failure::new(FailureKind::NotFound, format_args!("no such directory: {name}")),
-        ClientError::NameExists { .. } => Failure::new(FailureKind::AlreadyExists, format_args!("{name} is a file"))
-            .hint("choose another name, or delete or move the file first"),
+        ClientError::NotFound { .. } => {
+            Failure::new(FailureKind::NotFound, format_args!("no such directory: {name}"))
+        }
+        ClientError::NameExists { .. } => {
+            Failure::new(FailureKind::AlreadyExists, format_args!("{name} is a file"))
+                .hint("choose another name, or delete or move the file first")
+        }
         ClientError::Refused(Refusal::NameConflict) => Failure::new(
             FailureKind::AlreadyExists,
             format_args!("cannot create {name}: a directory in its path is a file"),
@@ -269,7 +328,10 @@ mod tests {
     #[test]
     fn the_library_says_what_is_wrong_and_the_command_line_what_to_do() {
         let failure = Failure::from(ClientError::NameExists { name: FileName::new("a").unwrap() });
-        assert_eq!((failure.kind, failure.message.as_str()), (FailureKind::AlreadyExists, "a already exists"));
+        assert_eq!(
+            (failure.kind, failure.message.as_str()),
+            (FailureKind::AlreadyExists, "a already exists")
+        );
         assert!(failure.hint.is_some_and(|hint| hint.contains("--overwrite")));
         assert_eq!(Failure::from(ClientError::Stopped).hint, None);
     }

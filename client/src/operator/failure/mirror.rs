@@ -6,8 +6,10 @@ use crate::operator::failure::{Failure, FailureKind};
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{MirrorFailure, MirrorRefusal};
 
-const RESYNC: &str = "`dfs-cli mirror resync DIRECTORY` compares both trees, and keeps the last snapshot";
-const NEW_KEY: &str = "if that is not intended, run `dfs-cli mirror allow` at the source, and `dfs-cli mirror add` here with its invitation";
+const RESYNC: &str =
+    "`dfs-cli mirror resync DIRECTORY` compares both trees, and keeps the last snapshot";
+const NEW_KEY: &str = "if that is not intended, run `dfs-cli mirror allow` at the source, and \
+                       `dfs-cli mirror add` here with its invitation";
 
 impl From<MirrorError> for Failure {
     fn from(error: MirrorError) -> Failure {
@@ -15,12 +17,14 @@ impl From<MirrorError> for Failure {
         let refused = |hint: &str| Failure::new(FailureKind::Refused, &message).hint(hint);
 
         match error {
-            MirrorError::Local(error) if error.kind() == ErrorKind::Quota => {
-                Failure::from(error).hint("raise the limit with `dfs-cli quota`, or delete files at the source")
+            MirrorError::Local(error) if error.kind() == ErrorKind::Quota => Failure::from(error)
+                .hint("raise the limit with `dfs-cli quota`, or delete files at the source"),
+            MirrorError::Local(ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep)) => {
+                refused(
+                    "shorten the name at the source, or move the target to a shorter one; if the \
+                     name has only been moved, run `dfs-cli mirror resync DIRECTORY`",
+                )
             }
-            MirrorError::Local(ClientError::Refused(Refusal::NameTooLong | Refusal::TooDeep)) => refused(
-                "shorten the name at the source, or move the target to a shorter one; if the name has only been moved, run `dfs-cli mirror resync DIRECTORY`",
-            ),
             MirrorError::HasTarget(_) => refused("see `dfs-cli mirror status`"),
             MirrorError::Local(error) => error.into(),
             MirrorError::Snapshot(error) => error.into(),
@@ -29,21 +33,28 @@ impl From<MirrorError> for Failure {
                 Ok(failure) => *failure,
                 Err(_) => Failure::new(FailureKind::Other, message),
             },
-            MirrorError::Name { cause, .. } => Failure { kind: FailureKind::Other, message, ..Failure::from(*cause) },
+            MirrorError::Name { cause, .. } => {
+                Failure { kind: FailureKind::Other, message, ..Failure::from(*cause) }
+            }
             MirrorError::Source(error) => {
                 let hint = source_hint(&error);
                 Failure { message, ..Failure::from(error).hint(hint) }
             }
             MirrorError::NoCommonSnapshot | MirrorError::Differs => refused(RESYNC),
             MirrorError::OtherSource => refused(
-                "to follow a source that was made again, run `dfs-cli mirror resync DIRECTORY --from INVITATION`",
+                "to follow a source that was made again, run `dfs-cli mirror resync DIRECTORY \
+                 --from INVITATION`",
             ),
-            MirrorError::NotDemoted => {
-                refused("run `dfs-cli mirror demote` there first; if it is lost for good, use --force")
+            MirrorError::NotDemoted => refused(
+                "run `dfs-cli mirror demote` there first; if it is lost for good, use --force",
+            ),
+            MirrorError::HasVersions => {
+                refused("use --current-only to copy only the current objects")
             }
-            MirrorError::HasVersions => refused("use --current-only to copy only the current objects"),
             MirrorError::OrdinaryUser(_) => refused("choose a new name for the other site"),
-            MirrorError::Diverged(_) => Failure::from(ClientError::Refused(MirrorRefusal::Diverged.into())),
+            MirrorError::Diverged(_) => {
+                Failure::from(ClientError::Refused(MirrorRefusal::Diverged.into()))
+            }
         }
     }
 }
@@ -55,12 +66,14 @@ fn source_hint(error: &ClientError) -> &'static str {
             "run `dfs-cli mirror confirm` at the source, if the sites have not switched"
         }
         (ClientError::Refused(Refusal::Mirror(MirrorRefusal::TooManySnapshots)), _) => {
-            "release the held snapshots of the mirror at the source; see `dfs-cli snapshot list` there"
+            "release the held snapshots of the mirror at the source; see `dfs-cli snapshot list` \
+             there"
         }
         (ClientError::Refused(Refusal::Mirror(_)), _)
         | (_, ErrorKind::Denied | ErrorKind::NotFound | ErrorKind::Local) => NEW_KEY,
         (_, ErrorKind::Unavailable) => {
-            "check the source, and that UDP reaches all its nodes; if it is lost for good, see `dfs-cli mirror promote --help`"
+            "check the source, and that UDP reaches all its nodes; if it is lost for good, see \
+             `dfs-cli mirror promote --help`"
         }
         _ => "see `dfs-cli status` at the source",
     }
@@ -69,7 +82,10 @@ fn source_hint(error: &ClientError) -> &'static str {
 /// Converts a mirror's error into the message and advice that `status` shows.
 pub fn of_mirror(error: MirrorError) -> MirrorFailure {
     let Failure { message, hint, .. } = error.into();
-    MirrorFailure { message, advice: hint.unwrap_or_else(|| "the mirror tries again by itself".to_owned()) }
+    MirrorFailure {
+        message,
+        advice: hint.unwrap_or_else(|| "the mirror tries again by itself".to_owned()),
+    }
 }
 
 #[cfg(test)]
@@ -78,7 +94,8 @@ mod tests {
 
     #[test]
     fn a_callers_failure_keeps_its_kind_and_advice() {
-        let failure = Failure::new(FailureKind::LocalFile, "cannot write the key").hint("free some space");
+        let failure =
+            Failure::new(FailureKind::LocalFile, "cannot write the key").hint("free some space");
         assert_eq!(Failure::from(MirrorError::Caller(failure.clone().into())), failure);
     }
 }

@@ -1,4 +1,5 @@
-//! Converts the errors of node lookups and safety checks into failures, with advice for the user of `dfs-cli`.
+//! Converts the errors of node lookups and safety checks into failures, with advice for the user of
+//! `dfs-cli`.
 
 use crate::admin::cluster::{NodeLookupError, PrecautionError};
 use crate::operator::failure::{Failure, FailureKind};
@@ -11,9 +12,12 @@ impl From<NodeLookupError> for Failure {
             NodeLookupError::Request(cause) => return cause.into(),
             NodeLookupError::NoSuchNode(_) => "`dfs-cli nodes` lists all nodes",
             NodeLookupError::NoSuchDisk { .. } => {
-                "`dfs-cli nodes` lists all disks; name a removed node by its number, as in storage-3"
+                "`dfs-cli nodes` lists all disks; name a removed node by its number, as in \
+                 storage-3"
             }
-            NodeLookupError::EmptyHost | NodeLookupError::EmptyZone => "`dfs-cli nodes` shows their locations",
+            NodeLookupError::EmptyHost | NodeLookupError::EmptyZone => {
+                "`dfs-cli nodes` shows their locations"
+            }
         };
 
         Failure::new(FailureKind::NotFound, error).hint(hint)
@@ -27,25 +31,34 @@ impl From<PrecautionError> for Failure {
         match error {
             PrecautionError::Request(cause) => cause.into(),
             PrecautionError::Lookup(cause) => cause.into(),
-            PrecautionError::NotDrained(node) => refusal.hint(format_args!("run `dfs-cli drain {node}` first")),
-            PrecautionError::HasLastCopies { .. } => refusal.hint(
-                "start and drain it, or give up these files with --force; `dfs-cli fsck` lists those with a name",
-            ),
-            PrecautionError::TooFewZones { .. } => {
-                refusal.hint("add a zone, or use --force; the failure of one zone then takes several copies of a chunk")
+            PrecautionError::NotDrained(node) => {
+                refusal.hint(format_args!("run `dfs-cli drain {node}` first"))
             }
+            PrecautionError::HasLastCopies { .. } => refusal.hint(
+                "start and drain it, or give up these files with --force; `dfs-cli fsck` lists \
+                 those with a name",
+            ),
+            PrecautionError::TooFewZones { .. } => refusal.hint(
+                "add a zone, or use --force; the failure of one zone then takes several copies of \
+                 a chunk",
+            ),
             PrecautionError::UnknownKeys(nodes) => {
-                let message = format!("this would lock out {}: the cluster does not know their keys", names(&nodes));
+                let message = format!(
+                    "this would lock out {}: the cluster does not know their keys",
+                    names(&nodes)
+                );
                 Failure::new(FailureKind::Refused, message).hint(
-                    "run `dfs-cli certs renew --recovery-key FILE` on their machines first; \
-                     if they are not yours, add --force",
+                    "run `dfs-cli certs renew --recovery-key FILE` on their machines first; if \
+                     they are not yours, add --force",
                 )
             }
-            PrecautionError::StripesDoNotFit(_) => refusal
-                .hint("add a disk with `dfs-cli disks add`, or run `dfs-cli erasure off` and wait for the copies"),
+            PrecautionError::StripesDoNotFit(_) => refusal.hint(
+                "add a disk with `dfs-cli disks add`, or run `dfs-cli erasure off` and wait for \
+                 the copies",
+            ),
             PrecautionError::TooLittleSpace(_) => refusal.hint(
-                "add a disk with `dfs-cli disks add`, or delete and purge files; \
-                 `dfs-cli drain` begins without this check",
+                "add a disk with `dfs-cli disks add`, or delete and purge files; `dfs-cli drain` \
+                 begins without this check",
             ),
         }
     }

@@ -20,7 +20,8 @@ impl BaseDirectory {
     /// There is no home directory.
     pub fn path(self) -> Result<PathBuf, Failure> {
         self.path_in(|name| match std::env::var_os(name) {
-            // Fall back to the user database, because programs that run at boot, such as mount(8), have no `HOME`.
+            // Fall back to the user database, because programs that run at boot, such as mount(8),
+            // have no `HOME`.
             None if name == "HOME" => std::env::home_dir().map(OsString::from),
             value => value,
         })
@@ -34,8 +35,10 @@ impl BaseDirectory {
         };
 
         // Relative paths are ignored, as the specification requires.
-        let absolute_path = |name| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
-        let base = absolute_path(xdg_variable).or_else(|| absolute_path("HOME").map(|home| home.join(below_home)));
+        let absolute_path =
+            |name| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let base = absolute_path(xdg_variable)
+            .or_else(|| absolute_path("HOME").map(|home| home.join(below_home)));
 
         base.map(|base| base.join("dfs")).ok_or_else(|| {
             Failure::new(FailureKind::Usage, format_args!("neither HOME nor {xdg_variable} is set"))

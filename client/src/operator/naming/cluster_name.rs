@@ -1,7 +1,9 @@
-//! The names that a user has given to clusters, such as `prod` in `--cluster prod` and `prod:photos`.
+//! The names that a user has given to clusters, such as `prod` in `--cluster prod` and
+//! `prod:photos`.
 //!
-//! Each name is an entry of `~/.config/dfs/clusters/`: a symbolic link to a cluster directory or a cluster file, or a
-//! cluster directory itself. With one entry per name, concurrent commands never edit the same file.
+//! Each name is an entry of `~/.config/dfs/clusters/`: a symbolic link to a cluster directory or a
+//! cluster file, or a cluster directory itself. With one entry per name, concurrent commands never
+//! edit the same file.
 
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::naming::base_directory::BaseDirectory;
@@ -21,7 +23,10 @@ pub struct ClusterName(String);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidClusterName {
     /// The name is empty, is too long, or has an invalid character.
-    #[error("a name has up to {NAME_BYTES_MAX} letters, digits, '-' and '_', and begins with a letter or a digit")]
+    #[error(
+        "a name has up to {NAME_BYTES_MAX} letters, digits, '-' and '_', and begins with a letter \
+         or a digit"
+    )]
     Malformed,
     /// The name is [`CURRENT_CLUSTER`].
     #[error("{CURRENT_CLUSTER} always means the current cluster, as in {CURRENT_CLUSTER}:photos")]
@@ -79,7 +84,8 @@ impl ClusterNames {
     /// Returns the path that a name refers to. The cluster there may no longer exist.
     pub fn find(&self, name: &ClusterName) -> Option<PathBuf> {
         let entry = self.0.join(&name.0);
-        // Resolve the link, because paths in a cluster file are relative to that file's real directory.
+        // Resolve the link, because paths in a cluster file are relative to that file's real
+        // directory.
         match entry.read_link() {
             Ok(target) => Some(self.0.join(target)),
             Err(_) => entry.exists().then_some(entry),
@@ -91,14 +97,16 @@ impl ClusterNames {
         let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
 
-        let mut clusters: Vec<_> = names.filter_map(|name| self.find(&name).map(|path| (name, path))).collect();
+        let mut clusters: Vec<_> =
+            names.filter_map(|name| self.find(&name).map(|path| (name, path))).collect();
         clusters.sort();
         clusters
     }
 
     /// Gives a name to the cluster at an absolute path. Fails if another cluster has the name.
     pub fn add(&self, name: &ClusterName, path: &Path) -> Result<(), Failure> {
-        fs::create_dir_all(&self.0).map_err(|cause| Failure::local_file("create directory", &self.0, &cause))?;
+        fs::create_dir_all(&self.0)
+            .map_err(|cause| Failure::local_file("create directory", &self.0, &cause))?;
 
         let entry = self.0.join(&name.0);
         let Err(cause) = std::os::unix::fs::symlink(path, &entry) else { return Ok(()) };
@@ -110,7 +118,9 @@ impl ClusterNames {
                 FailureKind::AlreadyExists,
                 format_args!("{name} is the name of {}", existing_path.display()),
             )
-            .hint(format_args!("choose another name, or run `dfs-cli cluster forget {name}` first"))),
+            .hint(format_args!(
+                "choose another name, or run `dfs-cli cluster forget {name}` first"
+            ))),
             None => Err(Failure::local_file("create", &entry, &cause)),
         }
     }
@@ -122,19 +132,28 @@ impl ClusterNames {
         let entry = self.0.join(&name.0);
         let path = self.find(name).ok_or_else(|| self.unknown(name))?;
 
-        let result = if entry.is_symlink() { fs::remove_file(&entry) } else { Err(io::Error::other("it is no link")) };
+        let result = if entry.is_symlink() {
+            fs::remove_file(&entry)
+        } else {
+            Err(io::Error::other("it is no link"))
+        };
         result.map(|()| path).map_err(|cause| Failure::local_file("remove", &entry, &cause))
     }
 
     /// Returns the failure for a name that no cluster has.
     pub fn unknown(&self, name: &ClusterName) -> Failure {
         let known_names: Vec<String> = self.all().into_iter().map(|(name, _)| name.0).collect();
-        let failure = Failure::new(FailureKind::NotFound, format_args!("no cluster has the name {name}"));
+        let failure =
+            Failure::new(FailureKind::NotFound, format_args!("no cluster has the name {name}"));
 
         if known_names.is_empty() {
-            return failure.hint(format_args!("give it to one with `dfs-cli cluster add {name} DIR|FILE`"));
+            return failure
+                .hint(format_args!("give it to one with `dfs-cli cluster add {name} DIR|FILE`"));
         }
-        failure.hint(format_args!("the names are {}; `dfs-cli cluster add` adds one", known_names.join(", ")))
+        failure.hint(format_args!(
+            "the names are {}; `dfs-cli cluster add` adds one",
+            known_names.join(", ")
+        ))
     }
 }
 
@@ -148,7 +167,8 @@ mod tests {
             assert_eq!(name.parse::<ClusterName>().unwrap().to_string(), name);
         }
 
-        for wrong in ["", ".", "..", "a/b", "-a", "a:b", "client.toml", "dfs", "ü", &"a".repeat(65)] {
+        for wrong in ["", ".", "..", "a/b", "-a", "a:b", "client.toml", "dfs", "ü", &"a".repeat(65)]
+        {
             assert!(wrong.parse::<ClusterName>().is_err(), "{wrong}");
         }
     }

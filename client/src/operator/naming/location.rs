@@ -1,6 +1,8 @@
-//! Arguments of `sync` and `copy` that are local or in a cluster: `PATH`, `dfs:PATH` and `CLUSTER:PATH`.
+//! Arguments of `sync` and `copy` that are local or in a cluster: `PATH`, `dfs:PATH` and
+//! `CLUSTER:PATH`.
 //!
-//! As in scp and rclone, the local file `a:b` must be written `./a:b`. This keeps a mistyped cluster name from becoming a local directory.
+//! As in scp and rclone, the local file `a:b` must be written `./a:b`. This keeps a mistyped
+//! cluster name from becoming a local directory.
 
 use crate::operator::failure::{Failure, FailureKind};
 use crate::operator::naming::cluster_name::CURRENT_CLUSTER;
@@ -34,7 +36,8 @@ impl Location {
             && let Err(failure) = name.path()
         {
             let advice = failure.hint.as_ref().map(|hint| format!("{hint}; ")).unwrap_or_default();
-            return Err(failure.hint(format_args!("{advice}begin other names with ./ or {CURRENT_CLUSTER}:")));
+            return Err(failure
+                .hint(format_args!("{advice}begin other names with ./ or {CURRENT_CLUSTER}:")));
         }
 
         RemotePath::from_argument(text).map(Location::Cluster)
@@ -51,7 +54,11 @@ impl fmt::Display for Location {
         match self {
             Location::Local(path) => NameBytes::from(path.as_os_str()).fmt(f),
             Location::Cluster(RemotePath { cluster, name, .. }) => {
-                write!(f, "{}:", cluster.as_ref().map_or(CURRENT_CLUSTER.to_owned(), ToString::to_string))?;
+                write!(
+                    f,
+                    "{}:",
+                    cluster.as_ref().map_or(CURRENT_CLUSTER.to_owned(), ToString::to_string)
+                )?;
                 name.as_ref().map_or(Ok(()), |name| name.fmt(f))
             }
         }
@@ -69,8 +76,14 @@ mod tests {
             assert_eq!(parse(local), Ok(Location::Local(local.into())));
         }
 
-        for (text, shown) in [("dfs:a/b", "dfs:a/b"), ("dfs:/a/", "dfs:a"), ("dfs:a:b", "dfs:a:b"), ("dfs:", "dfs:")] {
-            assert!(parse(text).is_ok_and(|location| !location.is_local() && location.to_string() == shown), "{text}");
+        for (text, shown) in
+            [("dfs:a/b", "dfs:a/b"), ("dfs:/a/", "dfs:a"), ("dfs:a:b", "dfs:a:b"), ("dfs:", "dfs:")]
+        {
+            assert!(
+                parse(text)
+                    .is_ok_and(|location| !location.is_local() && location.to_string() == shown),
+                "{text}"
+            );
         }
 
         assert!(["", "dfs:../a", "no-such-cluster:a"].map(parse).iter().all(Result::is_err));

@@ -1,8 +1,8 @@
 //! Files and directories in a cluster, as users write them.
 //!
-//! `photos` is a file or a directory, `photos/` is a directory, and `/` is the root. As in `sync`, an argument may begin
-//! with `dfs:`, or with a cluster name and a colon. Any other colon is part of the file name, but a new file's name
-//! must not look like `CLUSTER:PATH`.
+//! `photos` is a file or a directory, `photos/` is a directory, and `/` is the root. As in `sync`,
+//! an argument may begin with `dfs:`, or with a cluster name and a colon. Any other colon is part
+//! of the file name, but a new file's name must not look like `CLUSTER:PATH`.
 
 use crate::admin::selection::Selection;
 use crate::files::client::Client;
@@ -32,10 +32,14 @@ pub struct RemotePath {
 /// Splits an argument into its cluster and its path, if it starts with `dfs:` or `CLUSTER:`.
 ///
 /// The cluster is `None` for `dfs:`. Any other prefix counts only if `exists` accepts it.
-pub fn split_cluster(text: &[u8], exists: impl Fn(&ClusterName) -> bool) -> Option<(Option<ClusterName>, &[u8])> {
+pub fn split_cluster(
+    text: &[u8],
+    exists: impl Fn(&ClusterName) -> bool,
+) -> Option<(Option<ClusterName>, &[u8])> {
     let colon = text.iter().position(|byte| *byte == b':')?;
     let prefix = str::from_utf8(&text[..colon]).ok()?;
-    let cluster = if prefix == CURRENT_CLUSTER { None } else { Some(prefix.parse().ok().filter(exists)?) };
+    let cluster =
+        if prefix == CURRENT_CLUSTER { None } else { Some(prefix.parse().ok().filter(exists)?) };
 
     // `dfs:a`, `dfs:/a` and `dfs://a` all mean the same path.
     let rest = &text[colon + 1..];
@@ -45,7 +49,10 @@ pub fn split_cluster(text: &[u8], exists: impl Fn(&ClusterName) -> bool) -> Opti
 
 impl RemotePath {
     /// Parses a path. `exists` says whether a cluster with a given name is known.
-    pub fn parse(text: &[u8], exists: impl Fn(&ClusterName) -> bool) -> Result<RemotePath, InvalidName> {
+    pub fn parse(
+        text: &[u8],
+        exists: impl Fn(&ClusterName) -> bool,
+    ) -> Result<RemotePath, InvalidName> {
         let split = split_cluster(text, exists);
         let is_bare = split.is_none();
         let (cluster, text) = split.unwrap_or((None, text));
@@ -62,7 +69,10 @@ impl RemotePath {
     pub fn from_argument(text: &OsStr) -> Result<RemotePath, Failure> {
         RemotePath::parse(text.as_bytes(), |name| name.path().is_ok()).map_err(|error| {
             let text = NameBytes::from(text);
-            Failure::new(FailureKind::Usage, format_args!("{text:?} is not a valid name in the cluster: {error}"))
+            Failure::new(
+                FailureKind::Usage,
+                format_args!("{text:?} is not a valid name in the cluster: {error}"),
+            )
         })
     }
 
@@ -83,16 +93,22 @@ impl RemotePath {
 
     /// Checks a name that a command may create.
     ///
-    /// Fails if the name looks like `CLUSTER:PATH` with an unknown cluster. For example, `prdo:x` is probably a typo.
+    /// Fails if the name looks like `CLUSTER:PATH` with an unknown cluster. For example, `prdo:x`
+    /// is probably a typo.
     pub fn check_new(&self) -> Result<(), Failure> {
         if self.is_bare
             && let Some(name) = &self.name
             && let Some((Some(cluster), _)) = split_cluster(name.as_bytes(), |_| true)
         {
-            let hint = format!("see `dfs-cli cluster list`; for a name with a colon, write {CURRENT_CLUSTER}:{self}");
-            return Err(
-                Failure::new(FailureKind::NotFound, format_args!("no cluster has the name {cluster}")).hint(hint)
+            let hint = format!(
+                "see `dfs-cli cluster list`; for a name with a colon, write \
+                 {CURRENT_CLUSTER}:{self}"
             );
+            return Err(Failure::new(
+                FailureKind::NotFound,
+                format_args!("no cluster has the name {cluster}"),
+            )
+            .hint(hint));
         }
 
         Ok(())
@@ -111,8 +127,11 @@ impl RemotePath {
     /// Returns the name. Fails for the root.
     pub fn below_root(&self) -> Result<&FileName, Failure> {
         self.name.as_ref().ok_or_else(|| {
-            Failure::new(FailureKind::Usage, "this command does not take the root, or an empty name")
-                .hint("name a file or directory; `dfs-cli ls` shows them")
+            Failure::new(
+                FailureKind::Usage,
+                "this command does not take the root, or an empty name",
+            )
+            .hint("name a file or directory; `dfs-cli ls` shows them")
         })
     }
 
@@ -129,8 +148,9 @@ impl RemotePath {
     /// Returns the name of an entry of this directory.
     pub fn join(&self, base: &[u8]) -> Result<FileName, Failure> {
         let name = NameBytes::concat(&[&self.prefix()[..], base]);
-        FileName::new(&name)
-            .map_err(|error| Failure::new(FailureKind::Usage, format_args!("{name:?} is not a valid name: {error}")))
+        FileName::new(&name).map_err(|error| {
+            Failure::new(FailureKind::Usage, format_args!("{name:?} is not a valid name: {error}"))
+        })
     }
 
     /// Returns the path's possible meanings: first as a file, then as a directory.
@@ -161,7 +181,8 @@ impl RemotePath {
     /// Returns the failure for this path if it does not exist.
     pub fn not_found(&self) -> Failure {
         let kind = if self.has_slash { "directory" } else { "file or directory" };
-        Failure::new(FailureKind::NotFound, format_args!("no such {kind}: {self}")).hint(where_to_look(&self.prefix()))
+        Failure::new(FailureKind::NotFound, format_args!("no such {kind}: {self}"))
+            .hint(where_to_look(&self.prefix()))
     }
 
     /// Runs `action` on the file at this path.
@@ -183,9 +204,11 @@ impl RemotePath {
 
         // There is no such file. Give a better message if the path is a directory.
         match self.select(client).await {
-            Ok(Selection::Prefix(_)) => {
-                Err(Failure::new(FailureKind::NotFound, format_args!("{self} is a directory, not a file")).hint(hint))
-            }
+            Ok(Selection::Prefix(_)) => Err(Failure::new(
+                FailureKind::NotFound,
+                format_args!("{self} is a directory, not a file"),
+            )
+            .hint(hint)),
             _ => Err(failure),
         }
     }
@@ -222,7 +245,8 @@ impl Selection {
 impl RemotePath {
     /// Like [`RemotePath::select`], for a path that no longer exists but still has references.
     ///
-    /// Examples of such references are older versions and the trash. Returns `None` if there are none.
+    /// Examples of such references are older versions and the trash. Returns `None` if there are
+    /// none.
     pub async fn kept(&self, client: &Client) -> Result<Option<Selection>, Failure> {
         for selection in self.selections() {
             let names = ReferenceNames { prefix: selection.text(), is_whole: selection.is_file() };
@@ -257,7 +281,11 @@ mod tests {
             ("/", false, "/"),
             (".", false, "/"),
         ] {
-            assert_eq!((path(text).cluster.is_some(), path(text).to_string().as_str()), (has_cluster, shown), "{text}");
+            assert_eq!(
+                (path(text).cluster.is_some(), path(text).to_string().as_str()),
+                (has_cluster, shown),
+                "{text}"
+            );
         }
 
         for wrong in ["/etc", "..", "a/../b", "a//b", "dfs:.."] {
@@ -267,7 +295,11 @@ mod tests {
 
     #[test]
     fn a_new_name_does_not_begin_like_a_cluster() {
-        assert!(["a", "a/b:c", "a.b:c", "dfs:prdo:x", "prod:a:b"].iter().all(|text| path(text).check_new().is_ok()));
+        assert!(
+            ["a", "a/b:c", "a.b:c", "dfs:prdo:x", "prod:a:b"]
+                .iter()
+                .all(|text| path(text).check_new().is_ok())
+        );
         assert!(["prdo:x", "prdo:", "prdo:a/"].iter().all(|text| path(text).check_new().is_err()));
     }
 

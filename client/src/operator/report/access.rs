@@ -41,7 +41,9 @@ pub struct UserSettingsReport {
 }
 
 impl From<UserSettings> for UserSettingsReport {
-    fn from(UserSettings { owner, quota, lock_days, is_disabled, .. }: UserSettings) -> UserSettingsReport {
+    fn from(
+        UserSettings { owner, quota, lock_days, is_disabled, .. }: UserSettings,
+    ) -> UserSettingsReport {
         UserSettingsReport {
             uid: owner.map(|owner| owner.user),
             gid: owner.map(|owner| owner.group),
@@ -79,8 +81,13 @@ impl UserSettingsReport {
     /// Describes the settings in one phrase.
     #[must_use]
     pub fn phrase(self) -> String {
-        let facts: Vec<String> = self.facts().into_iter().map(|(label, text)| format!("{label} {text}")).collect();
-        if facts.is_empty() { "enabled, without a uid, a quota or object lock".to_owned() } else { facts.join("; ") }
+        let facts: Vec<String> =
+            self.facts().into_iter().map(|(label, text)| format!("{label} {text}")).collect();
+        if facts.is_empty() {
+            "enabled, without a uid, a quota or object lock".to_owned()
+        } else {
+            facts.join("; ")
+        }
     }
 }
 
@@ -132,7 +139,10 @@ impl UserRightsReport {
     /// Describes a user with the grants that it can use.
     #[must_use]
     pub fn new(user: UserInfo, grants: Vec<Grant>) -> UserRightsReport {
-        UserRightsReport { user: user.into(), grants: grants.into_iter().map(GrantReport::from).collect() }
+        UserRightsReport {
+            user: user.into(),
+            grants: grants.into_iter().map(GrantReport::from).collect(),
+        }
     }
 }
 

@@ -16,7 +16,8 @@ pub struct CredentialReport {
     pub id: String,
     /// The rights of a grant, such as `list,read`.
     pub rights: Option<String>,
-    /// `valid`, `waiting` (for `certs admit`), `replaced` (and valid until it is revoked), `revoked` or `used` (an invitation).
+    /// `valid`, `waiting` (for `certs admit`), `replaced` (and valid until it is revoked),
+    /// `revoked` or `used` (an invitation).
     pub state: &'static str,
     /// The name of the credential's creator, or `recovery key` or `signing key`.
     pub maker: Option<String>,
@@ -39,7 +40,9 @@ impl From<&CredentialInfo> for CredentialReport {
             Credential::Invitation(invitation) => {
                 ("invitation", invitation.role.to_string(), invitation.key.to_string())
             }
-            Credential::AccessKey(key) => ("access_key", format!("user {}", key.user), key.id.to_string()),
+            Credential::AccessKey(key) => {
+                ("access_key", format!("user {}", key.user), key.id.to_string())
+            }
             Credential::Grant(grant) => {
                 rights = Some(grant.rights.to_string());
                 ("grant", grant.principal.to_string(), grant.name.or_root().to_string())

@@ -1,4 +1,5 @@
-//! One node in detail: what the metadata leader knows about the node, and what the node reports about itself.
+//! One node in detail: what the metadata leader knows about the node, and what the node reports
+//! about itself.
 
 use super::words::{ago, or_unknown};
 use crate::admin::cluster::{ClusterNodes, NodeReport};
@@ -25,17 +26,30 @@ enum LeaderView {
 
 impl NodeDetail {
     /// Requests the details of a node from the metadata leader and from the node itself.
-    pub async fn fetch(client: &Client, nodes: &ClusterNodes, name: NodeName) -> Result<NodeDetail, Failure> {
+    pub async fn fetch(
+        client: &Client,
+        nodes: &ClusterNodes,
+        name: NodeName,
+    ) -> Result<NodeDetail, Failure> {
         let unknown = || no_such_node(name);
         if name.role == Role::Gateway {
-            return Err(unknown().hint("a gateway has no details; `dfs-cli nodes` lists those that machines run"));
+            return Err(unknown()
+                .hint("a gateway has no details; `dfs-cli nodes` lists those that machines run"));
         }
 
         let (leader_view, address) = if name.role == Role::Metadata {
-            let node = nodes.metadata.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
+            let node = nodes
+                .metadata
+                .iter()
+                .find(|node| node.address.node == name.id)
+                .ok_or_else(unknown)?;
             (LeaderView::Metadata(node.clone()), node.address.address)
         } else {
-            let node = nodes.storage.iter().find(|node| node.address.node == name.id).ok_or_else(unknown)?;
+            let node = nodes
+                .storage
+                .iter()
+                .find(|node| node.address.node == name.id)
+                .ok_or_else(unknown)?;
             let history = client.admin().node_history(name.id).await?;
             (LeaderView::Storage(Box::new(node.clone()), history), node.address.address)
         };
@@ -48,7 +62,8 @@ impl NodeDetail {
         let mut values = vec![("node", format!("{} at {}", self.report.name, self.report.address))];
         match &self.leader_view {
             LeaderView::Metadata(node) => {
-                values.push(("state", format!("{} in term {}", words::member_role(node), node.term)));
+                values
+                    .push(("state", format!("{} in term {}", words::member_role(node), node.term)));
                 values.push(("log index", or_unknown(node.matched)));
                 if !node.leads {
                     values.push(("contact", ago(node.silent_ms)));
@@ -65,18 +80,27 @@ impl NodeDetail {
     pub fn report(&self) -> NodeDetailReport {
         match &self.leader_view {
             LeaderView::Metadata(node) => {
-                let build = self.report.description.as_ref().ok().map(|description| description.build);
+                let build =
+                    self.report.description.as_ref().ok().map(|description| description.build);
                 NodeDetailReport::metadata(node, build, self.report.process())
             }
-            LeaderView::Storage(node, history) => NodeDetailReport::storage(node, history, self.report.process()),
+            LeaderView::Storage(node, history) => {
+                NodeDetailReport::storage(node, history, self.report.process())
+            }
         }
     }
 }
 
 /// Returns labelled lines with the leader's view of a storage node.
-fn storage_values(node: &StorageNodeInfo, history: &NodeHealthHistory) -> Vec<(&'static str, String)> {
+fn storage_values(
+    node: &StorageNodeInfo,
+    history: &NodeHealthHistory,
+) -> Vec<(&'static str, String)> {
     let mut values = vec![
-        ("state", format!("{}; last heartbeat {}", words::storage_state(node), ago(node.silent_ms))),
+        (
+            "state",
+            format!("{}; last heartbeat {}", words::storage_state(node), ago(node.silent_ms)),
+        ),
         ("store", format!("{}, incarnation {}", node.store, node.incarnation)),
     ];
     if let Some(host_disk) = node.disk.as_ref() {
@@ -85,7 +109,9 @@ fn storage_values(node: &StorageNodeInfo, history: &NodeHealthHistory) -> Vec<(&
     }
 
     match node.load {
-        None => values.push(("space", "unknown: no heartbeat since the leader was elected".to_owned())),
+        None => {
+            values.push(("space", "unknown: no heartbeat since the leader was elected".to_owned()))
+        }
         Some(load) => {
             let free = ByteCount(load.available_bytes);
             let capacity = ByteCount(load.capacity_bytes);
@@ -95,22 +121,35 @@ fn storage_values(node: &StorageNodeInfo, history: &NodeHealthHistory) -> Vec<(&
 
             if load.unknown_chunks > 0 {
                 let unknown = count(load.unknown_chunks, "chunk", "chunks");
-                values.push(("unknown", format!("{unknown} from before a recovery of the metadata; kept")));
+                values.push((
+                    "unknown",
+                    format!("{unknown} from before a recovery of the metadata; kept"),
+                ));
             }
 
             let pending = count(load.pending_copies, "copy", "copies");
-            values.push(("transfers", format!("{} writes, {} reads, {pending} pending", load.writes, load.reads)));
+            values.push((
+                "transfers",
+                format!("{} writes, {} reads, {pending} pending", load.writes, load.reads),
+            ));
         }
     }
 
     if !node.slow_for.is_empty() {
-        let lines: Vec<String> = node.slow_for.iter().map(|(observer, peer)| slowness_line(*observer, peer)).collect();
+        let lines: Vec<String> =
+            node.slow_for.iter().map(|(observer, peer)| slowness_line(*observer, peer)).collect();
         values.push(("slow", lines.join("\n")));
     }
 
     if !history.changes.is_empty() {
         let lines = history.changes.iter().rev().map(|change| {
-            format!("{} ago: {} to {}: {}", span(history.now.since(change.at)), change.from, change.to, change.cause)
+            format!(
+                "{} ago: {} to {}: {}",
+                span(history.now.since(change.at)),
+                change.from,
+                change.to,
+                change.cause
+            )
         });
         values.push(("history", lines.collect::<Vec<_>>().join("\n")));
     }
@@ -122,7 +161,8 @@ fn storage_values(node: &StorageNodeInfo, history: &NodeHealthHistory) -> Vec<(&
 fn slowness_line(observer: NodeId, peer: &SlowPeer) -> String {
     let SlowPeer { times, usual, .. } = peer;
     let copy = format!("{} ms per copy (usual: {} ms)", times.copy_ms, usual.copy_ms);
-    let round_trip = format!("{} ms round trip (usual: {} ms)", times.round_trip_ms, usual.round_trip_ms);
+    let round_trip =
+        format!("{} ms round trip (usual: {} ms)", times.round_trip_ms, usual.round_trip_ms);
     format!("for {}: {copy}, {round_trip}", NodeName::storage(observer))
 }
 
@@ -142,14 +182,21 @@ fn process_values(report: &NodeReport) -> Vec<(&'static str, String)> {
 
     let actors = process.actors.iter().map(|actor| {
         let restarts = count(actor.restarts, "restart", "restarts");
-        let failure = words::last_failure(actor).map_or_else(String::new, |failure| format!("; last {failure}"));
+        let failure = words::last_failure(actor)
+            .map_or_else(String::new, |failure| format!("; last {failure}"));
         format!("{} {}, {restarts}{failure}", actor.name, words::actor_state(actor))
     });
 
     vec![
-        ("process", format!("{ready}, up for {}, version {}", span_ms(process.uptime_ms), process.build)),
+        (
+            "process",
+            format!("{ready}, up for {}, version {}", span_ms(process.uptime_ms), process.build),
+        ),
         ("usage", usage),
-        ("metrics", process.metrics.map_or("off".to_owned(), |address| format!("http://{address}/metrics"))),
+        (
+            "metrics",
+            process.metrics.map_or("off".to_owned(), |address| format!("http://{address}/metrics")),
+        ),
         ("actors", actors.collect::<Vec<_>>().join("\n")),
     ]
 }
@@ -177,32 +224,58 @@ mod tests {
     fn a_node_that_is_gone_is_shown_with_the_evidence_and_nothing_invented() {
         let change = |at, from, to, cause| HealthChange { at: ClusterTime(at), from, to, cause };
         let changes = vec![
-            change(1_000, Health::Unknown, Health::Alive, HealthCause::Heartbeat { incarnation: Incarnation(4) }),
-            change(60_000, Health::Suspect, Health::Dead, HealthCause::Silence { silent_ms: 30_000 }),
+            change(
+                1_000,
+                Health::Unknown,
+                Health::Alive,
+                HealthCause::Heartbeat { incarnation: Incarnation(4) },
+            ),
+            change(
+                60_000,
+                Health::Suspect,
+                Health::Dead,
+                HealthCause::Silence { silent_ms: 30_000 },
+            ),
         ];
         let times = PeerTimes { copy_ms: 420, round_trip_ms: 1 };
         let usual = PeerTimes { copy_ms: 9, round_trip_ms: 1 };
         let slow_for = vec![(NodeId(5), SlowPeer { node: NodeId(2), times, usual })];
-        let node = StorageNodeInfo { health: Health::Dead, silent_ms: Some(61_000), slow_for, ..storage_node(2) };
-        let leader_view = LeaderView::Storage(Box::new(node), NodeHealthHistory { now: ClusterTime(91_000), changes });
+        let node = StorageNodeInfo {
+            health: Health::Dead,
+            silent_ms: Some(61_000),
+            slow_for,
+            ..storage_node(2)
+        };
+        let leader_view = LeaderView::Storage(
+            Box::new(node),
+            NodeHealthHistory { now: ClusterTime(91_000), changes },
+        );
         let detail = NodeDetail { leader_view, report: no_report("storage-2") };
 
         let screen = text(&detail);
         for lines in [
             "state      dead; last heartbeat 1 min 1 s ago\n",
             "space      unknown: no heartbeat since the leader was elected\n",
-            "slow       for storage-5: 420 ms per copy (usual: 9 ms), 1 ms round trip (usual: 1 ms)\n",
-            "history    31.0 s ago: suspect to dead: no heartbeat for 30000 ms\n           1 min 30 s ago: unknown to alive: ",
+            "slow       for storage-5: 420 ms per copy (usual: 9 ms), 1 ms round trip (usual: 1 \
+             ms)\n",
+            "history    31.0 s ago: suspect to dead: no heartbeat for 30000 ms\n           1 min \
+             30 s ago: unknown to alive: ",
             "process    no response\n",
         ] {
             assert!(screen.contains(lines), "{lines} is not in\n{screen}");
         }
 
-        let NodeDetailReport::Storage(json) = detail.report() else { panic!("it is a storage node") };
+        let NodeDetailReport::Storage(json) = detail.report() else {
+            panic!("it is a storage node")
+        };
         assert!(json.node.state == "dead" && !json.process.responding, "{json:?}");
 
         let leader_view = LeaderView::Metadata(metadata_node(1, true, None));
         let leader = NodeDetail { leader_view, report: report("metadata-1") };
-        assert!(text(&leader).contains("state      leader in term 1\nlog index  ?\nprocess    ready, up for 5.0 s"));
+        assert!(
+            text(&leader).contains(
+                "state      leader in term 1\nlog index  ?\nprocess    ready, up for 5.0 s"
+            )
+        );
     }
 }

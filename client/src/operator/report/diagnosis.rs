@@ -9,7 +9,8 @@ use serde::Serialize;
 pub struct DiagnosisReport {
     /// The state of the cluster in one word.
     pub verdict: Verdict,
-    /// `ok`, or the severity of the worst problem: `unknown` (not checked yet), `warning` or `critical`.
+    /// `ok`, or the severity of the worst problem: `unknown` (not checked yet), `warning` or
+    /// `critical`.
     pub health: &'static str,
     /// Everything that is wrong, worst first.
     pub problems: Vec<ProblemReport>,
@@ -43,6 +44,12 @@ pub struct ProblemReport {
 impl From<&Problem> for ProblemReport {
     fn from(problem: &Problem) -> ProblemReport {
         let Problem { cause, message, advice, command } = problem.clone();
-        ProblemReport { kind: cause.kind().name(), severity: cause.severity().word(), message, advice, command }
+        ProblemReport {
+            kind: cause.kind().name(),
+            severity: cause.severity().word(),
+            message,
+            advice,
+            command,
+        }
     }
 }

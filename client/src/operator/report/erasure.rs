@@ -1,7 +1,9 @@
 //! The report about erasure coding.
 
 use super::moment::span;
-use dfs_core::erasure::{CodingObstacle, CodingTotals, Margin, SHARDS, SpreadLimit, SpreadShortage};
+use dfs_core::erasure::{
+    CodingObstacle, CodingTotals, Margin, SHARDS, SpreadLimit, SpreadShortage,
+};
 use dfs_core::location::Domains;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::whole_milliseconds;
@@ -79,7 +81,10 @@ pub fn survived_hosts(nodes: &[StorageNodeInfo]) -> u8 {
 pub fn margin_text(Margin { disks, hosts }: Margin) -> String {
     match (disks, hosts) {
         (0, _) => "has no margin left".to_owned(),
-        (_, 0) => format!("survives the loss of any {}, but not of any host", count(disks.into(), "disk", "disks")),
+        (_, 0) => format!(
+            "survives the loss of any {}, but not of any host",
+            count(disks.into(), "disk", "disks")
+        ),
         _ => format!(
             "survives the loss of any {} or {}",
             count(disks.into(), "disk", "disks"),
@@ -92,7 +97,9 @@ pub fn margin_text(Margin { disks, hosts }: Margin) -> String {
 #[must_use]
 pub fn coding_line(totals: CodingTotals) -> String {
     let mut conversions = String::new();
-    for (bytes, stage) in [(totals.building_bytes, "getting parity"), (totals.leaving_bytes, "getting copies back")] {
+    for (bytes, stage) in
+        [(totals.building_bytes, "getting parity"), (totals.leaving_bytes, "getting copies back")]
+    {
         if bytes > 0 {
             conversions += &format!("; {} {stage}", ByteCount(bytes));
         }
@@ -111,8 +118,10 @@ impl ErasureReport {
         nodes: &[StorageNodeInfo],
         obstacle: Option<CodingObstacle>,
     ) -> ErasureReport {
-        let old_clients: Vec<String> = survey.old_clients.iter().map(|(name, _)| name.clone()).collect();
-        let waits_for_old_clients = !old_clients.is_empty() && settings.erasure_despite_old_clients == 0;
+        let old_clients: Vec<String> =
+            survey.old_clients.iter().map(|(name, _)| name.clone()).collect();
+        let waits_for_old_clients =
+            !old_clients.is_empty() && settings.erasure_despite_old_clients == 0;
         let held_back = match coding_shortage(nodes) {
             Some(shortage) => Some(shortage.to_string()),
             None if waits_for_old_clients => Some(format!(
@@ -126,12 +135,15 @@ impl ErasureReport {
         for (reason, bytes) in survey.unsuitable_bytes.iter() {
             uncoded_data.push(UncodedData { reason: reason.to_string(), bytes: *bytes });
         }
-        uncoded_data.push(UncodedData { reason: "is deleted".to_owned(), bytes: survey.deleted_bytes });
+        uncoded_data
+            .push(UncodedData { reason: "is deleted".to_owned(), bytes: survey.deleted_bytes });
         uncoded_data.retain(|data| data.bytes > 0);
 
-        // Coding sends the parity (half the data's size) and a quarter of the data. Each disk has its own rebalancing budget.
+        // Coding sends the parity (half the data's size) and a quarter of the data. Each disk has
+        // its own rebalancing budget.
         let bytes_to_send = survey.waiting_bytes / 4 * 3;
-        let bytes_per_ms = (settings.rebalance_mib_per_s << 20) * usable_domains(nodes).len() as u64 / 1000;
+        let bytes_per_ms =
+            (settings.rebalance_mib_per_s << 20) * usable_domains(nodes).len() as u64 / 1000;
 
         ErasureReport {
             on: settings.is_coding(),
@@ -167,7 +179,10 @@ impl ErasureReport {
             None => "for ever".to_owned(),
         };
         if !age_min.is_zero() {
-            text += &format!("; data is coded when it is {} old", whole_seconds(whole_milliseconds(age_min)));
+            text += &format!(
+                "; data is coded when it is {} old",
+                whole_seconds(whole_milliseconds(age_min))
+            );
         }
         text
     }

@@ -19,8 +19,9 @@ pub struct EventReport {
     pub number: u64,
     /// When the decision was made, as in RFC 3339.
     pub time: String,
-    /// What the event is about: `leader`, `node`, `health`, `mode`, `settings`, `repair`, `rebalance`, `recovery`,
-    /// `session`, `snapshot`, `access`, `bucket`, `quota`, `purge` or `redundancy`.
+    /// What the event is about: `leader`, `node`, `health`, `mode`, `settings`, `repair`,
+    /// `rebalance`, `recovery`, `session`, `snapshot`, `access`, `bucket`, `quota`, `purge` or
+    /// `redundancy`.
     pub kind: &'static str,
     /// The storage node that the event is about.
     pub node: Option<String>,
@@ -58,7 +59,9 @@ fn kind(decision: &Decision) -> &'static str {
         Decision::HealthChanged { .. } => "health",
         Decision::ModeSet { .. } | Decision::DiskFailing { .. } => "mode",
         Decision::SettingsChanged { .. } | Decision::LevelRaised { .. } => "settings",
-        Decision::RepairBegan { .. } | Decision::RepairStuck { .. } | Decision::RepairEnded { .. } => "repair",
+        Decision::RepairBegan { .. }
+        | Decision::RepairStuck { .. }
+        | Decision::RepairEnded { .. } => "repair",
         Decision::RebalanceBegan | Decision::RebalanceEnded { .. } => "rebalance",
         Decision::MetadataRecovered { .. } | Decision::UnknownChunksDiscarded { .. } => "recovery",
         Decision::SessionEnded { .. } | Decision::SessionResumed { .. } => "session",
@@ -81,7 +84,9 @@ fn kind(decision: &Decision) -> &'static str {
         | Decision::BucketLimitSet { .. }
         | Decision::UserChanged { .. }
         | Decision::RevocationsReturned { .. } => "access",
-        Decision::BucketCreated { .. } | Decision::BucketRemoved { .. } | Decision::BucketOwnerSet { .. } => "bucket",
+        Decision::BucketCreated { .. }
+        | Decision::BucketRemoved { .. }
+        | Decision::BucketOwnerSet { .. } => "bucket",
         Decision::QuotaChanged { .. } => "quota",
         Decision::Purged { .. } => "purge",
         Decision::RedundancySet { .. } | Decision::ReferenceAbandoned { .. } => "redundancy",
@@ -94,11 +99,15 @@ fn sentence(decision: &Decision) -> String {
     let storage = NodeName::storage;
 
     match decision {
-        Decision::LeaderElected { leader, term } => format!("{} is the leader in term {term}", metadata(*leader)),
+        Decision::LeaderElected { leader, term } => {
+            format!("{} is the leader in term {term}", metadata(*leader))
+        }
         Decision::MetadataNodeAdded { by, member } => {
             format!("{by} has added {} at {}", metadata(member.node), member.address)
         }
-        Decision::MetadataNodeRemoved { by, member } => format!("{by} has removed {}", metadata(*member)),
+        Decision::MetadataNodeRemoved { by, member } => {
+            format!("{by} has removed {}", metadata(*member))
+        }
         Decision::StorageNodeStarted { node, start, address, location } => {
             let action = match start {
                 StartKind::Joined => "has joined",
@@ -107,44 +116,70 @@ fn sentence(decision: &Decision) -> String {
             };
             format!("{} {action} at {address}, in {location}", storage(*node))
         }
-        Decision::HealthChanged { node, change } => format!("{} is {}: {}", storage(*node), change.to, change.cause),
-        Decision::ModeSet { by, node, mode } => format!("{by} has set {} to {mode}", storage(*node)),
+        Decision::HealthChanged { node, change } => {
+            format!("{} is {}: {}", storage(*node), change.to, change.cause)
+        }
+        Decision::ModeSet { by, node, mode } => {
+            format!("{by} has set {} to {mode}", storage(*node))
+        }
         Decision::DiskFailing { node, errors } => {
             format!("{} is draining: its disk had {errors} errors within a day", storage(*node))
         }
         Decision::SettingsChanged { by, changes } => {
-            let assignment =
-                |SettingChange { key, value }: &SettingChange| format!("{key}={}", key.setting().shown(*value));
+            let assignment = |SettingChange { key, value }: &SettingChange| {
+                format!("{key}={}", key.setting().shown(*value))
+            };
             format!("{by} has set {}", changes.iter().map(assignment).collect::<Vec<_>>().join(" "))
         }
-        Decision::KeyAdmitted { by, key, holder } => format!("{by} has admitted key {key} of {holder}"),
+        Decision::KeyAdmitted { by, key, holder } => {
+            format!("{by} has admitted key {key} of {holder}")
+        }
         Decision::RevocationListSkipped { by, node } => {
-            format!("{by} has stopped waiting for the revocation list of {}", NodeName::storage(*node))
+            format!(
+                "{by} has stopped waiting for the revocation list of {}",
+                NodeName::storage(*node)
+            )
         }
         Decision::KeyRevoked { by, key } => format!("{by} has revoked key {key}"),
         Decision::RevocationsReturned { node, entries } => {
             let entries = count(*entries, "revocation", "revocations");
             format!("{} has returned {entries} that a recovery had lost", storage(*node))
         }
-        Decision::RepairBegan { replicas, bytes } => format!("missing copies: {replicas} ({})", ByteCount(*bytes)),
+        Decision::RepairBegan { replicas, bytes } => {
+            format!("missing copies: {replicas} ({})", ByteCount(*bytes))
+        }
         Decision::RepairStuck { reason, chunks } => format!("{reason}; waiting chunks: {chunks}"),
         Decision::RepairEnded { replicas, took } => {
             format!("no copy is missing any more; {replicas} made in {} s", took.as_secs())
         }
-        Decision::RebalanceBegan => "copies begin to move to emptier nodes or other failure domains".to_owned(),
+        Decision::RebalanceBegan => {
+            "copies begin to move to emptier nodes or other failure domains".to_owned()
+        }
         Decision::RebalanceEnded { balance } => {
-            format!("{} after {} moves ({})", balance.state.word(), balance.moves, ByteCount(balance.bytes))
+            format!(
+                "{} after {} moves ({})",
+                balance.state.word(),
+                balance.moves,
+                ByteCount(balance.bytes)
+            )
         }
         Decision::MetadataRecovered { files, history } => {
             let files = count(*files, "file", "files");
             let history = history.number();
-            format!("the metadata was recovered with {files}, as history {history}; later changes are lost")
+            format!(
+                "the metadata was recovered with {files}, as history {history}; later changes are \
+                 lost"
+            )
         }
         Decision::SessionEnded { session, label, by } => match by {
-            Some(by) => format!("{by} has ended session {session} of {label:?}, and released its locks"),
+            Some(by) => {
+                format!("{by} has ended session {session} of {label:?}, and released its locks")
+            }
             None => format!("session {session} of {label:?} has expired, and lost its locks"),
         },
-        Decision::SessionResumed { session, label } => format!("session {session} of {label:?} has got its locks back"),
+        Decision::SessionResumed { session, label } => {
+            format!("session {session} of {label:?} has got its locks back")
+        }
         Decision::SnapshotsChanged { by, place, change } => format!("{by} has {change} of {place}"),
         Decision::UserAdded { by, user, home: None } => format!("{by} has added the user {user}"),
         Decision::UserAdded { by, user, home: Some((place, quota)) } => {
@@ -154,9 +189,13 @@ fn sentence(decision: &Decision) -> String {
         Decision::MembershipSet { by, user, group, is_member: true } => {
             format!("{by} has added {user} to the group {group}")
         }
-        Decision::MembershipSet { by, user, group, .. } => format!("{by} has removed {user} from the group {group}"),
+        Decision::MembershipSet { by, user, group, .. } => {
+            format!("{by} has removed {user} from the group {group}")
+        }
         Decision::GrantChanged { by, principal, change: ChangedGrant { place, before, after } } => {
-            format!("{by} has changed the rights of {principal} on {place} from {before} to {after}")
+            format!(
+                "{by} has changed the rights of {principal} on {place} from {before} to {after}"
+            )
         }
         Decision::QuotaChanged { by, change: ChangedQuota { place, before, after } } => {
             format!("{by} has changed the quota of {place} from {before} to {after}")
@@ -165,20 +204,35 @@ fn sentence(decision: &Decision) -> String {
             let copies = count((*copies).into(), "copy", "copies");
             match others {
                 0 => format!("{by} has set {place} to {copies}"),
-                _ => format!("{by} has set {place} and {} to {copies}", count(*others, "other name", "other names")),
+                _ => format!(
+                    "{by} has set {place} and {} to {copies}",
+                    count(*others, "other name", "other names")
+                ),
             }
         }
         Decision::AccessKeyCreated { by, id, user, is_imported } => {
-            format!("{by} has {} the access key {id} for {user}", if *is_imported { "imported" } else { "created" })
+            format!(
+                "{by} has {} the access key {id} for {user}",
+                if *is_imported { "imported" } else { "created" }
+            )
         }
-        Decision::AccessKeyRevoked { by, id, user } => format!("{by} has revoked the access key {id} of {user}"),
+        Decision::AccessKeyRevoked { by, id, user } => {
+            format!("{by} has revoked the access key {id} of {user}")
+        }
         Decision::ReferenceAbandoned { by, place, role, others } => {
-            let others =
-                if *others > 0 { format!(" and {}", count(*others, "other", "others")) } else { String::new() };
+            let others = if *others > 0 {
+                format!(" and {}", count(*others, "other", "others"))
+            } else {
+                String::new()
+            };
             format!("{by} has given up {place}{}{others}, whose bytes are lost", role.suffix())
         }
         Decision::Purged { by, place, is_prefix, files, bytes } => {
-            let summary = format!("{by} has purged {} ({})", count(*files, "file", "files"), ByteCount(*bytes));
+            let summary = format!(
+                "{by} has purged {} ({})",
+                count(*files, "file", "files"),
+                ByteCount(*bytes)
+            );
             match &place.name {
                 None => summary,
                 Some(name) if name.is_empty() => format!("{summary} of the whole cluster"),
@@ -186,16 +240,30 @@ fn sentence(decision: &Decision) -> String {
                 Some(name) => format!("{summary} with the name {name}"),
             }
         }
-        Decision::KeySecretExported { by } => format!("{by} has exported the secret of all access keys"),
-        Decision::KeySecretImported { by } => format!("{by} has imported the secret of all access keys"),
-        Decision::BucketCreated { by, place, owner } => format!("{by} has created the bucket {place} for {owner}"),
+        Decision::KeySecretExported { by } => {
+            format!("{by} has exported the secret of all access keys")
+        }
+        Decision::KeySecretImported { by } => {
+            format!("{by} has imported the secret of all access keys")
+        }
+        Decision::BucketCreated { by, place, owner } => {
+            format!("{by} has created the bucket {place} for {owner}")
+        }
         Decision::BucketRemoved { by, place } => format!("{by} has removed the bucket {place}"),
-        Decision::BucketOwnerSet { by, place, owner } => format!("{by} has given the bucket {place} to {owner}"),
+        Decision::BucketOwnerSet { by, place, owner } => {
+            format!("{by} has given the bucket {place} to {owner}")
+        }
         Decision::UserChanged { by, user, settings } => {
-            format!("{by} has changed {user}: {}", super::UserSettingsReport::from(*settings).phrase())
+            format!(
+                "{by} has changed {user}: {}",
+                super::UserSettingsReport::from(*settings).phrase()
+            )
         }
         Decision::BucketLimitSet { by, user, buckets } => {
-            format!("{by} has allowed {user} to own {}", count((*buckets).into(), "bucket", "buckets"))
+            format!(
+                "{by} has allowed {user} to own {}",
+                count((*buckets).into(), "bucket", "buckets")
+            )
         }
         Decision::Invited { by, invitation, role, uses } => {
             format!(
@@ -203,19 +271,31 @@ fn sentence(decision: &Decision) -> String {
                 count((*uses).into(), "use", "uses")
             )
         }
-        Decision::InvitationRevoked { by, invitation } => format!("{by} has revoked the invitation {invitation}"),
+        Decision::InvitationRevoked { by, invitation } => {
+            format!("{by} has revoked the invitation {invitation}")
+        }
         Decision::Joined { holder, key, nodes, invitation } => {
             let node_count = count((*nodes).into(), "node", "nodes");
             match (invitation, *nodes) {
                 (None, 0) => format!("{holder} has joined by the recovery key, with key {key}"),
                 (None, _) => format!("{holder} has added {node_count}"),
-                (Some(invitation), 0) => format!("{holder} has joined by invitation {invitation}, with key {key}"),
-                (Some(invitation), _) => format!("{holder} has joined by invitation {invitation}, with {node_count}"),
+                (Some(invitation), 0) => {
+                    format!("{holder} has joined by invitation {invitation}, with key {key}")
+                }
+                (Some(invitation), _) => {
+                    format!("{holder} has joined by invitation {invitation}, with {node_count}")
+                }
             }
         }
-        Decision::HostRemoved { by, host } => format!("{by} has removed the host {host}, and revoked its keys"),
-        Decision::IssuerSet { by, key } => format!("{by} has given the cluster the signing key {key}"),
-        Decision::LevelRaised { by, level } => format!("{by} has raised the format level to {level}"),
+        Decision::HostRemoved { by, host } => {
+            format!("{by} has removed the host {host}, and revoked its keys")
+        }
+        Decision::IssuerSet { by, key } => {
+            format!("{by} has given the cluster the signing key {key}")
+        }
+        Decision::LevelRaised { by, level } => {
+            format!("{by} has raised the format level to {level}")
+        }
         Decision::UnknownChunksDiscarded { by } => {
             format!("{by} has given up the chunks of files that recoveries have lost")
         }

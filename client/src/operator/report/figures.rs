@@ -26,10 +26,17 @@ pub fn all(summary: &ClusterSummary, listen_ms: u64) -> Vec<(&'static str, Strin
     let copies = count(summary.pending_copies, "copy", "copies");
 
     let gateways = summary.gateways.iter().map(|gateway| {
-        format!("gateway-{} on {} is {}", gateway.address.node, gateway.host, words::gateway_state(gateway))
+        format!(
+            "gateway-{} on {} is {}",
+            gateway.address.node,
+            gateway.host,
+            words::gateway_state(gateway)
+        )
     });
-    let mirrors =
-        summary.mirrors.iter().map(|mirror| format!("{}: {}", super::mirror_name(mirror), super::mirror_line(mirror)));
+    let mirrors = summary
+        .mirrors
+        .iter()
+        .map(|mirror| format!("{}: {}", super::mirror_name(mirror), super::mirror_line(mirror)));
 
     let lines = [
         ("cluster", summary.cluster.to_string()),
@@ -58,11 +65,24 @@ fn space(summary: &ClusterSummary) -> String {
     }
 
     let usable = &summary.usable;
-    let mut text = format!("{} free of {} for files", ByteCount(usable.free_bytes), ByteCount(usable.total_bytes));
-    text += &format!("; disks: {} free of {}", ByteCount(summary.available_bytes), ByteCount(summary.capacity_bytes));
+    let mut text = format!(
+        "{} free of {} for files",
+        ByteCount(usable.free_bytes),
+        ByteCount(usable.total_bytes)
+    );
+    text += &format!(
+        "; disks: {} free of {}",
+        ByteCount(summary.available_bytes),
+        ByteCount(summary.capacity_bytes)
+    );
 
     if !usable.limited_by.is_empty() {
-        let nodes = usable.limited_by.iter().map(|node| summary.label(*node)).collect::<Vec<_>>().join(", ");
+        let nodes = usable
+            .limited_by
+            .iter()
+            .map(|node| summary.label(*node))
+            .collect::<Vec<_>>()
+            .join(", ");
         let stranded = ByteCount(usable.stranded_bytes);
         text += &format!(
             "\nlimited by {nodes}; {stranded} on other nodes cannot be used for {} copies",
@@ -76,8 +96,12 @@ fn space(summary: &ClusterSummary) -> String {
 /// Describes the failure domains, and warns if there are fewer of them than replicas.
 fn domains(summary: &ClusterSummary) -> String {
     // Always show the hosts, but show zones and racks only if there are several.
-    let levels = LEVELS.into_iter().zip(summary.domains).filter(|(level, number)| *number > 1 || *level == "host");
-    let text = levels.clone().map(|(level, number)| count(number as u64, level, &format!("{level}s")));
+    let levels = LEVELS
+        .into_iter()
+        .zip(summary.domains)
+        .filter(|(level, number)| *number > 1 || *level == "host");
+    let text =
+        levels.clone().map(|(level, number)| count(number as u64, level, &format!("{level}s")));
     let text = text.collect::<Vec<_>>().join(", ");
 
     // Warn about the smallest kind of domain that replicas have to share.
@@ -93,14 +117,21 @@ fn deleted(summary: &ClusterSummary) -> String {
     let mut parts = Vec::new();
     if summary.restorable_bytes > 0 {
         let grace = SettingKey::DeleteGraceMs.setting().shown(summary.delete_grace_ms);
-        parts.push(format!("{} can be restored, for up to {grace}", ByteCount(summary.restorable_bytes)));
+        parts.push(format!(
+            "{} can be restored, for up to {grace}",
+            ByteCount(summary.restorable_bytes)
+        ));
     }
     if *summary.snapshot_bytes > 0 {
         parts.push(format!("{} in snapshots", ByteCount(*summary.snapshot_bytes)));
     }
     if summary.pending_deletion_bytes > 0 {
-        let obstacle = summary.freeing_waits.map(|wait| format!(", waiting for {wait}")).unwrap_or_default();
-        parts.push(format!("{} to be freed by the storage nodes{obstacle}", ByteCount(summary.pending_deletion_bytes)));
+        let obstacle =
+            summary.freeing_waits.map(|wait| format!(", waiting for {wait}")).unwrap_or_default();
+        parts.push(format!(
+            "{} to be freed by the storage nodes{obstacle}",
+            ByteCount(summary.pending_deletion_bytes)
+        ));
     }
 
     if parts.is_empty() { "nothing".to_owned() } else { parts.join("; ") }
@@ -119,7 +150,8 @@ fn backups(summary: &ClusterSummary) -> String {
 
 /// Counts the responding metadata nodes, and adds a line for each unhealthy one.
 fn metadata(summary: &ClusterSummary) -> String {
-    let mut text = format!("{} of {} responding", summary.metadata_responding, summary.metadata_nodes);
+    let mut text =
+        format!("{} of {} responding", summary.metadata_responding, summary.metadata_nodes);
 
     for node in &summary.metadata_troubled {
         let name = NodeName::metadata(node.address.node);
@@ -128,10 +160,13 @@ fn metadata(summary: &ClusterSummary) -> String {
         } else if let Some(fault) = node.fault {
             text += &format!("\n{name}: {}", fault.word());
         } else if node.responds() {
-            let percent = node.matched.unwrap_or(0).min(summary.applied) * 100 / summary.applied.max(1);
+            let percent =
+                node.matched.unwrap_or(0).min(summary.applied) * 100 / summary.applied.max(1);
             text += &format!("\n{name} is catching up ({percent} %) and has no vote yet");
         } else {
-            let silence = node.silent_ms.map_or_else(String::new, |silent_ms| format!(" for {}", span_ms(silent_ms)));
+            let silence = node
+                .silent_ms
+                .map_or_else(String::new, |silent_ms| format!(" for {}", span_ms(silent_ms)));
             text += &format!("\n{name} has not responded{silence}");
         }
     }
@@ -175,7 +210,8 @@ pub fn condition(node: &UnhealthyNode, now: ClusterTime) -> String {
     if matches!(node.health, Health::Suspect | Health::Dead) {
         if let Some(change) = node.changed {
             // Omit silence as the cause if the time of the last heartbeat already shows it.
-            let is_redundant = matches!(change.cause, HealthCause::Silence { .. }) && node.silent_ms.is_some();
+            let is_redundant =
+                matches!(change.cause, HealthCause::Silence { .. }) && node.silent_ms.is_some();
             if !is_redundant {
                 text += &format!(": {}", change.cause);
             }
@@ -187,7 +223,9 @@ pub fn condition(node: &UnhealthyNode, now: ClusterTime) -> String {
 
     match node.mode {
         NodeMode::Active => {}
-        NodeMode::Maintenance { until } => text += &format!("; in maintenance for another {}", span(until.since(now))),
+        NodeMode::Maintenance { until } => {
+            text += &format!("; in maintenance for another {}", span(until.since(now)))
+        }
         mode => text += &format!("; {mode}"),
     }
 
@@ -196,7 +234,8 @@ pub fn condition(node: &UnhealthyNode, now: ClusterTime) -> String {
     }
 
     if let Some(unreachable) = &node.unreachable {
-        let peers: Vec<String> = unreachable.by.iter().map(|peer| NodeName::storage(*peer).to_string()).collect();
+        let peers: Vec<String> =
+            unreachable.by.iter().map(|peer| NodeName::storage(*peer).to_string()).collect();
         text += &format!(
             "; unreachable from {} for {}: check its network and firewall",
             peers.join(", "),
@@ -211,11 +250,14 @@ pub fn condition(node: &UnhealthyNode, now: ClusterTime) -> String {
 
 /// Describes the progress of repair.
 ///
-/// Never reports a healthy cluster before the leader has scanned all chunks for missing replicas. `listen_ms` is how long a new leader waits for reports from storage nodes.
+/// Never reports a healthy cluster before the leader has scanned all chunks for missing replicas.
+/// `listen_ms` is how long a new leader waits for reports from storage nodes.
 pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> String {
     if !repair.listened && repair.swept.is_none() {
         let limit = Milliseconds(listen_ms);
-        return format!("unknown: the new leader is waiting for storage nodes to report (up to {limit})");
+        return format!(
+            "unknown: the new leader is waiting for storage nodes to report (up to {limit})"
+        );
     }
 
     let scan = match repair.swept {
@@ -230,7 +272,10 @@ pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> St
     if repair.chunks_below == 0 {
         return match repair.swept {
             Some(_) if repair.copies_under_way > 0 => {
-                format!("moving {}{time_left}; {scan}", count(repair.copies_under_way, "copy", "copies"))
+                format!(
+                    "moving {}{time_left}; {scan}",
+                    count(repair.copies_under_way, "copy", "copies")
+                )
             }
             Some(_) if pending_copies > 0 => format!("waiting for the pending copies; {scan}"),
             Some(_) => format!("nothing to do; {scan}"),
@@ -241,14 +286,25 @@ pub fn repair(repair: &RepairSummary, pending_copies: u64, listen_ms: u64) -> St
     let chunks = |number| count(number, "chunk", "chunks");
     let files = |number| count(number, "file", "files");
     let mut text = if repair.more { "more than ".to_owned() } else { String::new() };
-    text += &format!("{} of {} under-replicated", chunks(repair.chunks_below), files(repair.files_below));
+    text += &format!(
+        "{} of {} under-replicated",
+        chunks(repair.chunks_below),
+        files(repair.files_below)
+    );
     if repair.chunks_unavailable > 0 {
-        text += &format!(", {} of {} unavailable", chunks(repair.chunks_unavailable), files(repair.files_unavailable));
+        text += &format!(
+            ", {} of {} unavailable",
+            chunks(repair.chunks_unavailable),
+            files(repair.files_unavailable)
+        );
     }
 
     let copies = count(repair.copies_missing, "copy", "copies");
     let bytes = ByteCount(repair.bytes_missing);
-    text += &format!("\n{copies} to make ({bytes}), {} in progress{time_left}", repair.copies_under_way);
+    text += &format!(
+        "\n{copies} to make ({bytes}), {} in progress{time_left}",
+        repair.copies_under_way
+    );
     for (reason, number) in &repair.held_back {
         text += &format!("\n{} waiting: {reason}", chunks(*number));
     }

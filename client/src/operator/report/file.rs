@@ -37,7 +37,8 @@ pub struct FileReport {
     pub replication: u8,
     /// The modification time (mtime), as in RFC 3339.
     pub modified: String,
-    /// When the bytes, the attributes or the names of the file last changed (ctime), as in RFC 3339. It cannot be set.
+    /// When the bytes, the attributes or the names of the file last changed (ctime), as in
+    /// RFC 3339. It cannot be set.
     pub changed: String,
     /// The permissions in octal, such as `0644`, if they are stored.
     pub mode: Option<String>,
@@ -127,7 +128,8 @@ impl From<&ListEntry> for EntryReport {
 /// A listing of files and directories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ListReport {
-    /// The files and directories. `ls -R`, and `list` without `--delimiter`, show only the empty directories.
+    /// The files and directories. `ls -R`, and `list` without `--delimiter`, show only the empty
+    /// directories.
     pub entries: Vec<EntryReport>,
     /// True if `--limit` left out entries.
     pub more: bool,
@@ -189,8 +191,9 @@ pub struct DeletedFileReport {
     /// The file or directory.
     #[serde(flatten)]
     pub entry: EntryReport,
-    /// `deleted`, `replaced` (another file has taken the name) or `overwritten` (a program has replaced all bytes of
-    /// the file). `undelete --id` takes the `revision` of an overwritten file, and the `id` of the others.
+    /// `deleted`, `replaced` (another file has taken the name) or `overwritten` (a program has
+    /// replaced all bytes of the file). `undelete --id` takes the `revision` of an overwritten
+    /// file, and the `id` of the others.
     pub reason: String,
     /// The id of the command, or of the process in a mount, that removed the item.
     ///
@@ -225,8 +228,17 @@ pub struct PurgeReport {
 
 impl std::fmt::Display for PurgeReport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "purged {} ({})", count(self.files, "file", "files"), ByteCount(self.file_bytes))?;
-        f.write_str(if self.file_bytes == 0 { "" } else { "; the space is freed within five minutes" })
+        write!(
+            f,
+            "purged {} ({})",
+            count(self.files, "file", "files"),
+            ByteCount(self.file_bytes)
+        )?;
+        f.write_str(if self.file_bytes == 0 {
+            ""
+        } else {
+            "; the space is freed within five minutes"
+        })
     }
 }
 

@@ -17,13 +17,13 @@ pub struct FsckReport {
     pub at_risk: ChunksAtRisk,
     /// The total number of chunks.
     pub chunks: u64,
-    /// Number of replicas on storage nodes that are alive. Each is confirmed by its node, and not known to be damaged
-    /// or missing.
+    /// Number of replicas on storage nodes that are alive. Each is confirmed by its node, and not
+    /// known to be damaged or missing.
     pub copies: u64,
     /// True if `files` has reached its limit of a million files.
     pub truncated: bool,
-    /// The storage nodes that have not compared their chunks with the metadata since their start. Some of their
-    /// replicas may be missing.
+    /// The storage nodes that have not compared their chunks with the metadata since their start.
+    /// Some of their replicas may be missing.
     pub unchecked_nodes: Vec<String>,
     /// The ids of up to 1,000 directories whose recorded usage does not match their entries.
     ///
@@ -56,7 +56,8 @@ impl FsckReport {
             copies: totals.copies,
             truncated,
             unchecked_nodes: unchecked_nodes.to_vec(),
-            wrong_usage: wrong_usage.map(|directories| directories.iter().map(|directory| directory.0).collect()),
+            wrong_usage: wrong_usage
+                .map(|directories| directories.iter().map(|directory| directory.0).collect()),
             files: files.values().map(FileAtRiskReport::from).collect(),
             others: others.values().map(FileAtRiskReport::from).collect(),
         }
@@ -93,7 +94,8 @@ impl From<&FileAtRisk> for FileAtRiskReport {
 /// Numbers of chunks whose replicas are too few or badly placed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ChunksAtRisk {
-    /// Chunks with too few replicas on storage nodes that are alive, including the unavailable ones.
+    /// Chunks with too few replicas on storage nodes that are alive, including the unavailable
+    /// ones.
     pub under_replicated_chunks: u64,
     /// Chunks without a live replica.
     pub unavailable_chunks: u64,

@@ -15,7 +15,8 @@ pub struct StatReport {
     /// The file.
     #[serde(flatten)]
     pub file: FileReport,
-    /// The groups of chunks. A group is up to 16 consecutive chunks that are stored on the same nodes.
+    /// The groups of chunks. A group is up to 16 consecutive chunks that are stored on the same
+    /// nodes.
     pub groups: Vec<GroupReport>,
 }
 
@@ -24,7 +25,8 @@ pub struct StatReport {
 pub struct GroupReport {
     /// The blob that contains the chunks.
     ///
-    /// A blob is the bytes of one upload. Copies of a file share blobs, and appends and edits add new ones.
+    /// A blob is the bytes of one upload. Copies of a file share blobs, and appends and edits add
+    /// new ones.
     #[schemars(with = "u64")]
     pub blob: BlobNumber,
     /// The index of the group in the blob.
@@ -45,7 +47,8 @@ impl GroupReport {
     /// Describes a group of a blob that has `blob_size` bytes.
     #[must_use]
     pub fn new(group: &GroupLocations, blob_size: u64, chunk_size: ChunkSize) -> GroupReport {
-        let chunks = chunk_reports(group, |index| chunk_size.chunk_length(blob_size, index.0.into()));
+        let chunks =
+            chunk_reports(group, |index| chunk_size.chunk_length(blob_size, index.0.into()));
         let parity_chunks = match (group.parity.as_ref(), group.parity_group()) {
             (Some(parity), Some(parity_group)) => {
                 chunk_reports(&parity_group, |index| parity.shape.chunk_length(index))
@@ -74,8 +77,15 @@ fn chunk_reports(group: &GroupLocations, length: impl Fn(ChunkIndex) -> u32) -> 
             epoch: chunk.epoch,
             size_bytes: length(index),
             checksum: chunk.checksum.to_string(),
-            holders: holders.clone().filter(|holder| holder.held.has(slot)).map(|holder| holder.node).collect(),
-            verified: holders.filter(|holder| holder.verified.has(slot)).map(|holder| holder.node).collect(),
+            holders: holders
+                .clone()
+                .filter(|holder| holder.held.has(slot))
+                .map(|holder| holder.node)
+                .collect(),
+            verified: holders
+                .filter(|holder| holder.verified.has(slot))
+                .map(|holder| holder.node)
+                .collect(),
         }
     });
     chunks.collect()

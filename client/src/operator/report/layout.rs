@@ -40,7 +40,11 @@ pub struct DirectoryStatReport {
 }
 
 /// Describes a directory whose new files get `replication` replicas.
-pub fn directory_report(path: &RemotePath, info: &DirectoryInfo, replication: u8) -> DirectoryStatReport {
+pub fn directory_report(
+    path: &RemotePath,
+    info: &DirectoryInfo,
+    replication: u8,
+) -> DirectoryStatReport {
     DirectoryStatReport {
         file_type: "directory",
         id: info.inode.0,
@@ -77,7 +81,9 @@ impl FileBlob {
         }
 
         let mut seen_numbers = BTreeSet::new();
-        for Extent { blob: number, blob_size: size, chunk_size, .. } in client.tree().extents(file.revision()).await? {
+        for Extent { blob: number, blob_size: size, chunk_size, .. } in
+            client.tree().extents(file.revision()).await?
+        {
             if seen_numbers.insert(number) {
                 blobs.push(FileBlob { number, size, chunk_size });
             }
@@ -97,11 +103,13 @@ pub async fn for_each_group(
 ) -> Result<(), Failure> {
     let mut is_first = true;
     for blob in blobs {
-        let group_count = blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
+        let group_count =
+            blob.chunk_size.chunk_count(blob.size).div_ceil(u64::from(CHUNKS_PER_GROUP));
         let mut next_group = 0;
 
         while u64::from(next_group) < group_count {
-            let page = client.tree().locate_page(file.inode, blob.number, GroupIndex(next_group)).await?;
+            let page =
+                client.tree().locate_page(file.inode, blob.number, GroupIndex(next_group)).await?;
             if page.groups.is_empty() {
                 break;
             }
@@ -119,14 +127,24 @@ pub async fn for_each_group(
 
 /// Formats a chunk group as a heading, followed by one line for each chunk.
 pub fn group_text(blob: &FileBlob, group: &GroupLocations) -> String {
-    let stage = group.parity.as_ref().map(|parity| format!("; 4+2, {}", parity.stage.word())).unwrap_or_default();
-    let mut text = format!("group {} of blob {} (epoch {}{stage})\n", group.group, blob.number, group.epoch);
+    let stage = group
+        .parity
+        .as_ref()
+        .map(|parity| format!("; 4+2, {}", parity.stage.word()))
+        .unwrap_or_default();
+    let mut text =
+        format!("group {} of blob {} (epoch {}{stage})\n", group.group, blob.number, group.epoch);
 
     text += &chunk_lines(group, |index| {
-        (format!("{}:{index}", blob.number), blob.chunk_size.chunk_length(blob.size, index.0.into()))
+        (
+            format!("{}:{index}", blob.number),
+            blob.chunk_size.chunk_length(blob.size, index.0.into()),
+        )
     });
     if let Some((parity, group)) = group.parity.as_ref().zip(group.parity_group()) {
-        text += &chunk_lines(&group, |index| (format!("parity {}", index.slot()), parity.shape.chunk_length(index)));
+        text += &chunk_lines(&group, |index| {
+            (format!("parity {}", index.slot()), parity.shape.chunk_length(index))
+        });
     }
 
     text
@@ -139,14 +157,16 @@ fn chunk_lines(group: &GroupLocations, describe: impl Fn(ChunkIndex) -> (String,
         let (name, length) = describe(group.group.chunk(slot));
         let size = ByteCount(length.into()).to_string();
 
-        let holders = group.holders.iter().filter(|holder| holder.worth_trying().has(slot)).map(|holder| {
-            let remark = if holder.bad.has(slot) { " (damaged or missing)" } else { "" };
-            format!("{}{remark}", NodeName::storage(holder.node))
-        });
+        let holders =
+            group.holders.iter().filter(|holder| holder.worth_trying().has(slot)).map(|holder| {
+                let remark = if holder.bad.has(slot) { " (damaged or missing)" } else { "" };
+                format!("{}{remark}", NodeName::storage(holder.node))
+            });
         let holders: Vec<String> = holders.collect();
         let holders = if holders.is_empty() { "no node".to_owned() } else { holders.join(", ") };
 
-        let checksum: String = chunk.checksum.to_string().chars().take(CHECKSUM_DIGITS_SHOWN).collect();
+        let checksum: String =
+            chunk.checksum.to_string().chars().take(CHECKSUM_DIGITS_SHOWN).collect();
         text += &format!("  {name:<10} {size:>9}  {checksum}…  {holders}\n");
     }
     text

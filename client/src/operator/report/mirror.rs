@@ -18,8 +18,8 @@ pub struct MirrorReport {
     pub inode: u64,
     /// `source` or `target`.
     pub role: &'static str,
-    /// For a source `writable` or `demoted`; for a target `waiting`, `copying`, `verifying`, `failing`, `paused` or `not running`.
-    /// After a recovery of the metadata, `unconfirmed`.
+    /// For a source `writable` or `demoted`; for a target `waiting`, `copying`, `verifying`,
+    /// `failing`, `paused` or `not running`. After a recovery of the metadata, `unconfirmed`.
     pub state: &'static str,
     /// For a source: the users that the other sites connect as.
     pub users: Vec<String>,
@@ -79,10 +79,10 @@ impl MirrorVerifyReport {
     /// Combines the result of a verification with its file and byte counts.
     #[must_use]
     pub fn new(verification: &MirrorVerification, work: MirrorWork) -> MirrorVerifyReport {
-        let names = verification
-            .named
-            .iter()
-            .map(|(name, difference)| DifferingName { name: name.to_string(), difference: difference.to_string() });
+        let names = verification.named.iter().map(|(name, difference)| DifferingName {
+            name: name.to_string(),
+            difference: difference.to_string(),
+        });
         MirrorVerifyReport {
             snapshot_time: rfc3339(verification.time),
             files: work.files,
@@ -100,13 +100,17 @@ impl From<&MirrorStatus> for MirrorReport {
         let work = activity.and_then(|activity| activity.work);
         let failure = activity.and_then(|activity| activity.failure.as_ref());
         let (users, is_demoted) = match status.mirror.as_ref().map(|mirror| &mirror.role) {
-            Some(MirrorRole::Source(source)) => (source.users.iter().cloned().collect(), source.is_demoted),
+            Some(MirrorRole::Source(source)) => {
+                (source.users.iter().cloned().collect(), source.is_demoted)
+            }
             _ => (Vec::new(), false),
         };
 
         // Several states can apply at once, so the arms are in order of priority.
         let state = match (target, work) {
-            _ if status.mirror.as_ref().is_some_and(|mirror| mirror.is_unconfirmed) => "unconfirmed",
+            _ if status.mirror.as_ref().is_some_and(|mirror| mirror.is_unconfirmed) => {
+                "unconfirmed"
+            }
             (None, _) if is_demoted => "demoted",
             (None, _) => "writable",
             (Some(target), _) if target.is_paused => "paused",
@@ -126,7 +130,9 @@ impl From<&MirrorStatus> for MirrorReport {
             users,
             source_cluster: target.map(|target| target.source.cluster.to_string()),
             lag_ms: status.lag().map(whole_milliseconds),
-            snapshot_time: target.and_then(|target| target.checkpoint).map(|checkpoint| rfc3339(checkpoint.goal.time)),
+            snapshot_time: target
+                .and_then(|target| target.checkpoint)
+                .map(|checkpoint| rfc3339(checkpoint.goal.time)),
             interval_ms: target.map(|target| whole_milliseconds(target.pace.interval)),
             limit_bytes: target.and_then(|target| target.pace.bytes_per_second_max).map(Into::into),
             host: activity.map(|activity| activity.host.clone()),
@@ -135,7 +141,8 @@ impl From<&MirrorStatus> for MirrorReport {
             done_bytes: work.map(|work| work.bytes),
             error: failure.map(|failure| failure.message.clone()),
             advice: failure.map(|failure| failure.advice.clone()),
-            verified_ago_ms: last_verification.map(|verdict| whole_milliseconds(status.now.since(verdict.time))),
+            verified_ago_ms: last_verification
+                .map(|verdict| whole_milliseconds(status.now.since(verdict.time))),
             differences: last_verification.map(|verdict| verdict.differences),
         }
     }
@@ -143,7 +150,9 @@ impl From<&MirrorStatus> for MirrorReport {
 
 /// Describes the progress of a round or a verification.
 #[must_use]
-pub fn mirror_progress(MirrorWork { is_verification, files, bytes, total_files }: MirrorWork) -> String {
+pub fn mirror_progress(
+    MirrorWork { is_verification, files, bytes, total_files }: MirrorWork,
+) -> String {
     let files = match total_files {
         Some(total) => format!("{files} of {}", count(total, "file", "files")),
         None => count(files, "file", "files"),
@@ -156,7 +165,9 @@ pub fn mirror_progress(MirrorWork { is_verification, files, bytes, total_files }
 #[must_use]
 pub fn mirror_line(status: &MirrorStatus) -> String {
     let MirrorReport { state, users, .. } = status.into();
-    let Some(target) = status.target() else { return format!("source for {}, {state}", users.join(", ")) };
+    let Some(target) = status.target() else {
+        return format!("source for {}, {state}", users.join(", "));
+    };
 
     let lag = if target.checkpoint.is_some() {
         format!("lag {}", span(target.lag(status.now)))
@@ -171,11 +182,15 @@ pub fn mirror_line(status: &MirrorStatus) -> String {
 /// Returns the details of a mirror as labelled lines of text.
 #[must_use]
 pub fn mirror_details(status: &MirrorStatus) -> Vec<(&'static str, String)> {
-    let mut lines = vec![("directory", Some(mirror_name(status))), ("state", Some(mirror_line(status)))];
+    let mut lines =
+        vec![("directory", Some(mirror_name(status))), ("state", Some(mirror_line(status)))];
 
     if let Some(target) = status.target() {
         let MirrorReport { host, error, advice, .. } = status.into();
-        let limit = target.pace.bytes_per_second_max.map(|limit| format!(", at most {}/s", ByteCount(limit.get())));
+        let limit = target
+            .pace
+            .bytes_per_second_max
+            .map(|limit| format!(", at most {}/s", ByteCount(limit.get())));
         let last_verification = target.verified.map(|verdict| {
             format!(
                 "{} ago, {}",
@@ -184,11 +199,20 @@ pub fn mirror_details(status: &MirrorStatus) -> Vec<(&'static str, String)> {
             )
         });
 
-        let no_host = || "no machine; start the service on one that `dfs-cli mirror add` has given the keys".to_owned();
+        let no_host = || {
+            "no machine; start the service on one that `dfs-cli mirror add` has given the keys"
+                .to_owned()
+        };
         lines.extend([
             ("source", Some(format!("the cluster {}", target.source.cluster))),
-            ("snapshot", target.checkpoint.map(|checkpoint| format!("{} UTC", utc(checkpoint.goal.time)))),
-            ("rounds", Some(format!("every {}{}", span(target.pace.interval), limit.unwrap_or_default()))),
+            (
+                "snapshot",
+                target.checkpoint.map(|checkpoint| format!("{} UTC", utc(checkpoint.goal.time))),
+            ),
+            (
+                "rounds",
+                Some(format!("every {}{}", span(target.pace.interval), limit.unwrap_or_default())),
+            ),
             ("runs on", Some(host.unwrap_or_else(no_host))),
             ("verified", last_verification),
             ("last error", error),

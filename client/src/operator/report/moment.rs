@@ -70,7 +70,9 @@ pub enum Moment {
 /// The text is neither a time nor an age.
 pub fn parse_moment(text: &str) -> Result<Moment, &'static str> {
     let moment = parse_utc(text).map(Moment::At).or_else(|| parse_span(text).ok().map(Moment::Ago));
-    moment.ok_or("give a time in UTC, such as 2026-11-22 or \"2026-11-22 08:30\", or an age, such as 12h")
+    moment.ok_or(
+        "give a time in UTC, such as 2026-11-22 or \"2026-11-22 08:30\", or an age, such as 12h",
+    )
 }
 
 impl Moment {
@@ -82,10 +84,11 @@ impl Moment {
         match self {
             Moment::Ago(age) => Ok(age),
             Moment::At(time) if time <= now => Ok(Duration::from_millis(now.0 - time.0)),
-            Moment::At(time) => {
-                Err(Failure::new(FailureKind::Usage, format_args!("{} UTC is in the future", utc(time)))
-                    .hint(format_args!("give {option} in UTC; it is {} there", utc(now))))
-            }
+            Moment::At(time) => Err(Failure::new(
+                FailureKind::Usage,
+                format_args!("{} UTC is in the future", utc(time)),
+            )
+            .hint(format_args!("give {option} in UTC; it is {} there", utc(now)))),
         }
     }
 }

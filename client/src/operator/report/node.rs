@@ -6,7 +6,9 @@ use dfs_core::build::Build;
 use dfs_core::id::{Incarnation, NodeId, NodeName};
 use dfs_core::liveness::HealthChange;
 use dfs_core::slowness::SlowPeer;
-use dfs_core::wire::metadata::{GatewayInfo, MemberFault, MetadataNodeInfo, NodeHealthHistory, StorageNodeInfo};
+use dfs_core::wire::metadata::{
+    GatewayInfo, MemberFault, MetadataNodeInfo, NodeHealthHistory, StorageNodeInfo,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::net::SocketAddr;
@@ -80,13 +82,15 @@ pub struct MetadataNodeReport {
     pub last_contact_ms: Option<u64>,
     /// False while the node catches up after it lost its disk.
     pub votes: bool,
-    /// What is wrong with the node: `disk hangs`, `stalled`, `has lost entries` or `runs twice`. `status` explains it.
+    /// What is wrong with the node: `disk hangs`, `stalled`, `has lost entries` or `runs twice`.
+    /// `status` explains it.
     pub fault: Option<&'static str>,
     /// The node's machine, if the node runs as part of a machine's service.
     pub host: Option<String>,
     /// The version of the node's program.
     pub version: Option<String>,
-    /// The git commit of the program; null if it was built without one, or if `version` is not known.
+    /// The git commit of the program; null if it was built without one, or if `version` is not
+    /// known.
     pub commit: Option<String>,
 }
 
@@ -166,7 +170,8 @@ pub struct StorageNodeReport {
     pub unreachable: bool,
     /// The version of the node's program.
     pub version: Option<String>,
-    /// The git commit of the program; null if it was built without one, or if `version` is not known.
+    /// The git commit of the program; null if it was built without one, or if `version` is not
+    /// known.
     pub commit: Option<String>,
 }
 
@@ -218,7 +223,11 @@ pub enum NodeDetailReport {
 impl NodeDetailReport {
     /// Combines what the leader knows about a metadata node with the node's own report.
     #[must_use]
-    pub fn metadata(node: &MetadataNodeInfo, build: Option<Build>, process: ProcessReport) -> NodeDetailReport {
+    pub fn metadata(
+        node: &MetadataNodeInfo,
+        build: Option<Build>,
+        process: ProcessReport,
+    ) -> NodeDetailReport {
         NodeDetailReport::Metadata(Box::new(MetadataDetailReport {
             node: MetadataNodeReport::new(node, build),
             process,
@@ -227,7 +236,11 @@ impl NodeDetailReport {
 
     /// Combines what the leader knows about a storage node with the node's own report.
     #[must_use]
-    pub fn storage(node: &StorageNodeInfo, history: &NodeHealthHistory, process: ProcessReport) -> NodeDetailReport {
+    pub fn storage(
+        node: &StorageNodeInfo,
+        history: &NodeHealthHistory,
+        process: ProcessReport,
+    ) -> NodeDetailReport {
         NodeDetailReport::Storage(Box::new(StorageDetailReport {
             node: node.into(),
             active_writes: node.load.map(|load| load.writes),

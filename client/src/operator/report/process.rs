@@ -51,7 +51,11 @@ pub struct ProcessReport {
 impl ProcessReport {
     /// Describes a node's process from its reply, or from the request's error message.
     #[must_use]
-    pub fn new(name: NodeName, address: SocketAddr, reply: Result<&NodeDescription, &str>) -> ProcessReport {
+    pub fn new(
+        name: NodeName,
+        address: SocketAddr,
+        reply: Result<&NodeDescription, &str>,
+    ) -> ProcessReport {
         let description = reply.ok();
         let usage = description.and_then(|description| description.process);
 
@@ -63,13 +67,16 @@ impl ProcessReport {
             ready: description.map(|description| description.ready),
             votes: description.and_then(|description| description.votes),
             version: description.map(|description| description.build.version.to_string()),
-            commit: description.and_then(|description| description.build.commit).map(|commit| commit.to_string()),
+            commit: description
+                .and_then(|description| description.build.commit)
+                .map(|commit| commit.to_string()),
             uptime_ms: description.map(|description| description.uptime_ms),
             cpu_ms: usage.map(|usage| usage.cpu_ms),
             memory_bytes: usage.map(|usage| usage.resident_bytes),
             memory_peak_bytes: usage.map(|usage| usage.resident_peak_bytes),
             metrics: description.and_then(|description| description.metrics),
-            actors: description.map(|description| description.actors.iter().map(ActorReport::from).collect()),
+            actors: description
+                .map(|description| description.actors.iter().map(ActorReport::from).collect()),
         }
     }
 }
@@ -126,7 +133,11 @@ pub struct LeaderlessReport {
 impl LeaderlessReport {
     /// Combines one metadata node's view of the cluster with all metadata nodes' reports.
     #[must_use]
-    pub fn new(leadership: &Leadership, diagnosis: &Diagnosis, metadata: Vec<ProcessReport>) -> LeaderlessReport {
+    pub fn new(
+        leadership: &Leadership,
+        diagnosis: &Diagnosis,
+        metadata: Vec<ProcessReport>,
+    ) -> LeaderlessReport {
         LeaderlessReport {
             diagnosis: diagnosis.into(),
             cluster: leadership.cluster.map(|cluster| cluster.id.to_string()),

@@ -1,4 +1,5 @@
-//! The part of a report that identifies a reference: the file, older version or other item that keeps bytes stored.
+//! The part of a report that identifies a reference: the file, older version or other item that
+//! keeps bytes stored.
 
 use dfs_core::wire::metadata::ReferenceRole;
 use schemars::JsonSchema;
@@ -7,7 +8,8 @@ use serde::Serialize;
 /// The kind of a reference, and the ids that distinguish it from others with the same name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct ReferenceReport {
-    /// The kind of reference: `file`, `older_version`, `part`, `held`, `trash`, `displaced`, `upload` or `snapshot`.
+    /// The kind of reference: `file`, `older_version`, `part`, `held`, `trash`, `displaced`,
+    /// `upload` or `snapshot`.
     #[serde(rename = "keeper")]
     pub reference: Option<&'static str>,
     /// The S3 version id of an older version.
@@ -22,9 +24,12 @@ pub struct ReferenceReport {
 
 impl From<ReferenceRole> for ReferenceReport {
     fn from(role: ReferenceRole) -> ReferenceReport {
-        let report = ReferenceReport { reference: Some(role.kind().key()), ..ReferenceReport::default() };
+        let report =
+            ReferenceReport { reference: Some(role.kind().key()), ..ReferenceReport::default() };
         match role {
-            ReferenceRole::OlderVersion(version) => ReferenceReport { version_id: Some(version.to_string()), ..report },
+            ReferenceRole::OlderVersion(version) => {
+                ReferenceReport { version_id: Some(version.to_string()), ..report }
+            }
             ReferenceRole::Part(upload, part) => {
                 ReferenceReport { upload_id: Some(upload.to_string()), part: Some(part), ..report }
             }
@@ -48,6 +53,7 @@ pub struct GiveUpReport {
     pub reference: ReferenceReport,
     /// Number of the reference's chunks that have no live replica.
     pub unavailable_chunks: u64,
-    /// The outcome: `deleted`, `discarded`, `locked`, `expires` or `not_lost`. Null with `--dry-run`.
+    /// The outcome: `deleted`, `discarded`, `locked`, `expires` or `not_lost`. Null with
+    /// `--dry-run`.
     pub result: Option<&'static str>,
 }

@@ -78,7 +78,8 @@ impl From<Lock> for LockReport {
             kind: if kind == LockKind::Flock { "flock" } else { "fcntl" },
             mode: if mode == LockMode::Shared { "shared" } else { "exclusive" },
             offset: range.start,
-            length: (range.end < Lock::WHOLE_FILE.end).then(|| range.end.saturating_sub(range.start)),
+            length: (range.end < Lock::WHOLE_FILE.end)
+                .then(|| range.end.saturating_sub(range.start)),
             process,
         }
     }

@@ -1,6 +1,8 @@
 //! The report about the settings of a cluster.
 
-use dfs_core::settings::{CLUSTER_SETTINGS, ClusterSetting, ClusterSettings, SettingUnit, write_quorum};
+use dfs_core::settings::{
+    CLUSTER_SETTINGS, ClusterSetting, ClusterSettings, SettingUnit, write_quorum,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -15,7 +17,8 @@ pub struct SettingsReport {
 
 impl From<&ClusterSettings> for SettingsReport {
     fn from(settings: &ClusterSettings) -> SettingsReport {
-        let report = |setting: &ClusterSetting| SettingReport::new(setting, settings.get(setting.key));
+        let report =
+            |setting: &ClusterSetting| SettingReport::new(setting, settings.get(setting.key));
         SettingsReport {
             settings: CLUSTER_SETTINGS.iter().map(report).collect(),
             write_quorum: write_quorum(settings.replication),

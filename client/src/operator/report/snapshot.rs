@@ -1,7 +1,9 @@
 //! The reports about snapshots.
 
 use super::rfc3339;
-use dfs_core::wire::metadata::{Difference, DifferenceKind, RootInfo, SnapshotAuthor, SnapshotInfo};
+use dfs_core::wire::metadata::{
+    Difference, DifferenceKind, RootInfo, SnapshotAuthor, SnapshotInfo,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::fmt;
@@ -47,7 +49,8 @@ pub struct SnapshotReport {
 /// One difference between two states of a directory.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct DifferenceReport {
-    /// `+` for an added name, `-` for a removed one, `M` for modified bytes or attributes, and `R` for a move.
+    /// `+` for an added name, `-` for a removed one, `M` for modified bytes or attributes, and `R`
+    /// for a move.
     pub change: &'static str,
     /// The path relative to the compared directory, which itself is `./`.
     ///
@@ -77,14 +80,24 @@ impl SnapshotRootReport {
 }
 
 impl From<SnapshotInfo> for SnapshotReport {
-    fn from(SnapshotInfo { id, name, time, author, is_held, files, bytes, .. }: SnapshotInfo) -> SnapshotReport {
+    fn from(
+        SnapshotInfo { id, name, time, author, is_held, files, bytes, .. }: SnapshotInfo,
+    ) -> SnapshotReport {
         let by = match author {
             SnapshotAuthor::Schedule => None,
-            SnapshotAuthor::Administrator(user) | SnapshotAuthor::User(user) | SnapshotAuthor::Mirror(user) => {
-                Some(user)
-            }
+            SnapshotAuthor::Administrator(user)
+            | SnapshotAuthor::User(user)
+            | SnapshotAuthor::Mirror(user) => Some(user),
         };
-        SnapshotReport { name, id: id.to_string(), time: rfc3339(time), by, held: is_held, files, size_bytes: bytes }
+        SnapshotReport {
+            name,
+            id: id.to_string(),
+            time: rfc3339(time),
+            by,
+            held: is_held,
+            files,
+            size_bytes: bytes,
+        }
     }
 }
 

@@ -14,7 +14,8 @@ use serde::Serialize;
 pub struct ReferenceUsageReport {
     /// The full path of the directory or file.
     pub name: String,
-    /// The kind: `file`, `older_version`, `part`, `held`, `trash`, `displaced`, `upload` or `snapshot`.
+    /// The kind: `file`, `older_version`, `part`, `held`, `trash`, `displaced`, `upload` or
+    /// `snapshot`.
     #[serde(rename = "keeper")]
     pub reference: &'static str,
     /// Number of references of this kind.
@@ -47,11 +48,14 @@ pub async fn reference_usage(
     while let Some(entry) = listing.next().await? {
         let bytes = match entry.stored_bytes {
             Some(bytes) => bytes,
-            None if entry.may_read => tree.kept_blobs(&entry).await?.iter().flatten().map(|blob| blob.size).sum(),
+            None if entry.may_read => {
+                tree.kept_blobs(&entry).await?.iter().flatten().map(|blob| blob.size).sum()
+            }
             None => 0,
         };
 
-        // Skip a reference without blobs of its own. For example, a partly overwritten blob still belongs to its file.
+        // Skip a reference without blobs of its own. For example, a partly overwritten blob still
+        // belongs to its file.
         if entry.stored_bytes.is_some() || bytes > 0 {
             let sum = &mut sums[entry.reference.role.kind() as usize];
             sum.count += 1;
@@ -60,8 +64,11 @@ pub async fn reference_usage(
     }
 
     if listing.is_unsupported() {
-        return Err(Failure::new(FailureKind::Refused, "the metadata leader runs a release that cannot list keepers")
-            .hint("see `dfs-cli upgrade`"));
+        return Err(Failure::new(
+            FailureKind::Refused,
+            "the metadata leader runs a release that cannot list keepers",
+        )
+        .hint("see `dfs-cli upgrade`"));
     }
     Ok(sums.into())
 }
@@ -74,7 +81,14 @@ fn empty_usage(name: &NameBytes, kind: ReferenceKind) -> ReferenceUsageReport {
     };
 
     let name = name.or_root().to_string();
-    ReferenceUsageReport { name, reference: kind.key(), count: 0, stored_bytes: 0, quota, words: kind.words().1 }
+    ReferenceUsageReport {
+        name,
+        reference: kind.key(),
+        count: 0,
+        stored_bytes: 0,
+        quota,
+        words: kind.words().1,
+    }
 }
 
 /// The output of `df`.
@@ -160,7 +174,8 @@ const OWN_DIRECTORIES_MAX: usize = 50;
 
 /// Returns the name and the space of each directory on which the user has a grant.
 ///
-/// The figures are the ones that a mount of the directory would show. The home directory comes first.
+/// The figures are the ones that a mount of the directory would show. The home directory comes
+/// first.
 pub async fn own_spaces(client: &Client) -> Result<Vec<(String, SpaceFigures)>, Failure> {
     let user = client.users().who_am_i().await?.user;
     let mut grants = client.grants().usable_by(&user).await?;
@@ -170,7 +185,10 @@ pub async fn own_spaces(client: &Client) -> Result<Vec<(String, SpaceFigures)>, 
     let mut rows = Vec::new();
     for grant in grants.iter().take(OWN_DIRECTORIES_MAX) {
         let space = client.tree().space(grant.directory).await?;
-        rows.push((format!("{}/", grant.name), SpaceFigures::new(space.total_bytes, space.free_bytes)));
+        rows.push((
+            format!("{}/", grant.name),
+            SpaceFigures::new(space.total_bytes, space.free_bytes),
+        ));
     }
     Ok(rows)
 }

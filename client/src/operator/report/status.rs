@@ -43,12 +43,13 @@ pub struct StatusReport {
     pub restorable_bytes: u64,
     /// The size of the data that only snapshots still use.
     pub snapshot_bytes: u64,
-    /// The size of the blobs that no file uses any more, and that storage nodes have not deleted yet.
+    /// The size of the blobs that no file uses any more, and that storage nodes have not deleted
+    /// yet.
     pub pending_deletion_bytes: u64,
     /// The space that storage nodes still use for files lost in a metadata recovery.
     pub unknown_bytes: u64,
-    /// What the deletion of unused blobs waits for, in words: a backup, repair or a storage node; null if nothing is
-    /// known.
+    /// What the deletion of unused blobs waits for, in words: a backup, repair or a storage node;
+    /// null if nothing is known.
     pub deletion_waits_for: Option<String>,
     /// The size of the disks; null if no storage node is alive.
     pub capacity_bytes: Option<u64>,
@@ -187,8 +188,10 @@ pub struct StorageStatus {
 
 impl From<&ClusterSummary> for StorageStatus {
     fn from(summary: &ClusterSummary) -> StorageStatus {
-        let unhealthy =
-            summary.storage_troubled.iter().map(|node| UnhealthyNodeReport::new(node, summary.cluster_time));
+        let unhealthy = summary
+            .storage_troubled
+            .iter()
+            .map(|node| UnhealthyNodeReport::new(node, summary.cluster_time));
 
         StorageStatus {
             nodes: summary.storage_nodes,
@@ -273,7 +276,11 @@ impl From<&UsableSpace> for SpaceStatus {
             total_bytes: usable.total_bytes,
             free_bytes: usable.free_bytes,
             stranded_bytes: usable.stranded_bytes,
-            limited_by: usable.limited_by.iter().map(|node| NodeName::storage(*node).to_string()).collect(),
+            limited_by: usable
+                .limited_by
+                .iter()
+                .map(|node| NodeName::storage(*node).to_string())
+                .collect(),
         }
     }
 }
@@ -350,7 +357,8 @@ pub struct RepairStatus {
 impl From<&RepairSummary> for RepairStatus {
     fn from(repair: &RepairSummary) -> RepairStatus {
         let waiting = repair.held_back.iter();
-        let waiting = waiting.map(|(reason, chunks)| WaitingChunks { reason: reason.to_string(), chunks: *chunks });
+        let waiting = waiting
+            .map(|(reason, chunks)| WaitingChunks { reason: reason.to_string(), chunks: *chunks });
 
         RepairStatus {
             last_scan_ms: repair.swept.map(whole_milliseconds),

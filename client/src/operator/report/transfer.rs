@@ -8,8 +8,9 @@ use serde::Serialize;
 /// The result of uploading or downloading one file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct TransferReport {
-    /// `uploaded`, `downloaded`, `verified`, `unchanged` (the file was already there), `linked` (a hard link to another
-    /// name in the directory), `skipped` (a device node, or a symbolic link to outside of the directory) or `failed`.
+    /// `uploaded`, `downloaded`, `verified`, `unchanged` (the file was already there), `linked` (a
+    /// hard link to another name in the directory), `skipped` (a device node, or a symbolic link to
+    /// outside of the directory) or `failed`.
     pub outcome: &'static str,
     /// The name in the cluster.
     #[schemars(with = "Option<String>")]

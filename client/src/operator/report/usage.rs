@@ -20,7 +20,8 @@ pub struct UsageReport {
     pub directories: u64,
     /// The stored bytes of older versions, parts and held files. Quotas count them too.
     ///
-    /// Null unless the directory is a bucket, or has a quota or grants. `du --keepers` works for every directory.
+    /// Null unless the directory is a bucket, or has a quota or grants. `du --keepers` works for
+    /// every directory.
     pub kept_bytes: Option<u64>,
     /// The bytes that open uploads have reserved. Null if `kept_bytes` is null.
     pub reserved_bytes: Option<u64>,
@@ -47,7 +48,8 @@ pub struct QuotaReport {
     pub limit_bytes: Option<u64>,
     /// The stored bytes that edited files no longer use. They may reach twice the limit.
     pub unused_bytes: u64,
-    /// The size of the file data, including older versions, parts, and deleted files that mounts hold open.
+    /// The size of the file data, including older versions, parts, and deleted files that mounts
+    /// hold open.
     pub used_bytes: u64,
     /// The bytes that unfinished uploads have reserved.
     pub reserved_bytes: u64,

@@ -14,7 +14,8 @@ pub struct VerifyReport {
     pub files: u64,
     /// Number of other references that were verified.
     ///
-    /// These are older versions, parts, held files, the trash, displaced bytes and open uploads. Null if the metadata leader runs release 0.1.0, which cannot list them.
+    /// These are older versions, parts, held files, the trash, displaced bytes and open uploads.
+    /// Null if the metadata leader runs release 0.1.0, which cannot list them.
     #[serde(rename = "other_keepers")]
     pub other_references: Option<u64>,
     /// Number of references that were skipped, because the caller may not read them.
@@ -58,7 +59,11 @@ impl VerifyReport {
 
         VerifyReport {
             files: results.files,
-            other_references: if results.is_partial { None } else { Some(results.others.values().sum()) },
+            other_references: if results.is_partial {
+                None
+            } else {
+                Some(results.others.values().sum())
+            },
             denied_references: results.denied,
             given_up_chunks: results.given_up_chunks,
             deleted_files: results.gone,

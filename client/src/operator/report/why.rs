@@ -16,7 +16,8 @@ pub enum WhyReport {
         /// The file's least healthy chunk.
         #[serde(flatten)]
         worst: ChunkAnswer,
-        /// The older versions, parts, deleted files and open uploads that have this name and lack replicas.
+        /// The older versions, parts, deleted files and open uploads that have this name and lack
+        /// replicas.
         others: Vec<String>,
     },
     /// A file that is empty, or consists of a single hole.
@@ -84,7 +85,9 @@ impl WhyReport {
             WhyReport::File { file, worst, others } => {
                 [vec![("file", file)], worst.parts(), vec![("others", others)]].concat()
             }
-            WhyReport::FileWithoutChunks { file, others } => vec![("file", file), ("others", others)],
+            WhyReport::FileWithoutChunks { file, others } => {
+                vec![("file", file), ("others", others)]
+            }
             WhyReport::Node { node, disk, chunks, next, events, receipts } => vec![
                 ("node", node),
                 ("disk", disk),

@@ -7,23 +7,31 @@ use dfs_core::id::{ChunkIndex, NodeName};
 use dfs_core::repair::{BalanceSummary, ChunkExplanation, NodeVerdict, RepairSummary, WaitReason};
 use dfs_core::unit::{ByteCount, count};
 use dfs_core::wire::metadata::{
-    ActorInfo, ExplainChunks, Extent, FileType, GatewayInfo, MetadataNodeInfo, NodeMode, StorageLoad, StorageNodeInfo,
+    ActorInfo, ExplainChunks, Extent, FileType, GatewayInfo, MetadataNodeInfo, NodeMode,
+    StorageLoad, StorageNodeInfo,
 };
 use rustix::fs::{major, minor};
 use std::time::Duration;
 
 /// Returns the chunks that an extent uses.
 pub fn chunk_range(extent: &Extent) -> ExplainChunks {
-    let chunk_at =
-        |offset: u64| ChunkIndex(u32::try_from(offset / u64::from(extent.chunk_size.bytes())).unwrap_or(u32::MAX));
-    ExplainChunks { blob: extent.blob, first: chunk_at(extent.from), last: chunk_at(extent.from + extent.length - 1) }
+    let chunk_at = |offset: u64| {
+        ChunkIndex(u32::try_from(offset / u64::from(extent.chunk_size.bytes())).unwrap_or(u32::MAX))
+    };
+    ExplainChunks {
+        blob: extent.blob,
+        first: chunk_at(extent.from),
+        last: chunk_at(extent.from + extent.length - 1),
+    }
 }
 
 /// Returns the recommended next step for a chunk.
 pub fn next_for_chunk(explanation: &ChunkExplanation) -> &'static str {
     match explanation.waits {
         Some(reason) => repair_advice(reason),
-        None if explanation.is_misplaced => "a copy should move to another failure domain; see `dfs-cli rebalance`",
+        None if explanation.is_misplaced => {
+            "a copy should move to another failure domain; see `dfs-cli rebalance`"
+        }
         None if explanation.live > explanation.replication.into() => {
             "surplus copies are deleted when all were read back"
         }
@@ -51,20 +59,25 @@ pub fn verdict_text(verdict: NodeVerdict) -> &'static str {
 pub fn repair_advice(reason: WaitReason) -> &'static str {
     match reason {
         WaitReason::NoCopyLeft => "start a node that has a copy, or upload the file again",
-        WaitReason::LastCopyBad => "upload the file again; or repair the disk, and restart its node",
+        WaitReason::LastCopyBad => {
+            "upload the file again; or repair the disk, and restart its node"
+        }
         WaitReason::NoSource => "check the disks and the network of the nodes that have a copy",
         WaitReason::NoTarget => "start or add a storage node, or make room on one",
         WaitReason::HostAwaited | WaitReason::HostsTooFull => {
             "start or add a host, or add a disk or make room on the one without a copy"
         }
-        WaitReason::HostAway => "start that host; repair begins by itself after host_repair_delay_ms",
+        WaitReason::HostAway => {
+            "start that host; repair begins by itself after host_repair_delay_ms"
+        }
         WaitReason::Maintenance => "start that node, or run `dfs-cli maintenance NODE --cancel`",
         WaitReason::SourcesBusy | WaitReason::TargetsBusy | WaitReason::ClusterBusy => {
             "wait, or raise the setting repair_share"
         }
-        WaitReason::Listening | WaitReason::UploadUnderWay | WaitReason::LeftToPrimary | WaitReason::UnderWay => {
-            "wait; repair needs no help"
-        }
+        WaitReason::Listening
+        | WaitReason::UploadUnderWay
+        | WaitReason::LeftToPrimary
+        | WaitReason::UnderWay => "wait; repair needs no help",
     }
 }
 
@@ -73,7 +86,12 @@ pub fn balance_progress(repair: &RepairSummary) -> String {
     let BalanceSummary { state, moves, bytes } = repair.balance;
     let mut text = match moves {
         0 => state.word().to_owned(),
-        _ => format!("{}; {} ({}) under this leader", state.word(), count(moves, "move", "moves"), ByteCount(bytes)),
+        _ => format!(
+            "{}; {} ({}) under this leader",
+            state.word(),
+            count(moves, "move", "moves"),
+            ByteCount(bytes)
+        ),
     };
 
     if let Some(backlog) = *repair.balance_left {
@@ -93,7 +111,11 @@ pub fn place(node: &StorageNodeInfo) -> String {
 /// Describes a failed disk, with its fault and its device if they are known.
 pub fn disk_failure(host_disk: &HostDisk) -> String {
     let fault = host_disk.disk.fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default();
-    let device = if host_disk.disk.device.is_empty() { String::new() } else { format!(" ({})", host_disk.disk.device) };
+    let device = if host_disk.disk.device.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", host_disk.disk.device)
+    };
     format!("{host_disk} has failed{fault}{device}")
 }
 
@@ -109,7 +131,8 @@ pub fn gateway_state(gateway: &GatewayInfo) -> &'static str {
 
 /// Quotes a shell argument if it contains special characters.
 pub fn argument(text: String) -> String {
-    let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/".contains(letter));
+    let is_plain =
+        text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:/".contains(letter));
     if is_plain { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
 }
 
@@ -140,7 +163,8 @@ pub fn storage_state(node: &StorageNodeInfo) -> String {
         ""
     };
 
-    let mode = if node.mode == NodeMode::Active { String::new() } else { format!(", {}", node.mode) };
+    let mode =
+        if node.mode == NodeMode::Active { String::new() } else { format!(", {}", node.mode) };
     format!("{}{mode}{disk_state}{network_state}", node.health)
 }
 
@@ -151,8 +175,12 @@ pub fn type_text(file_type: FileType) -> String {
         FileType::Symlink => "symbolic link".to_owned(),
         FileType::Fifo => "named pipe".to_owned(),
         FileType::Socket => "socket".to_owned(),
-        FileType::CharacterDevice(device) => format!("character device {}, {}", major(device), minor(device)),
-        FileType::BlockDevice(device) => format!("block device {}, {}", major(device), minor(device)),
+        FileType::CharacterDevice(device) => {
+            format!("character device {}, {}", major(device), minor(device))
+        }
+        FileType::BlockDevice(device) => {
+            format!("block device {}, {}", major(device), minor(device))
+        }
     }
 }
 
@@ -172,7 +200,8 @@ pub fn member_state(member: &NodeReport) -> String {
     match &member.description {
         Ok(description) => {
             let vote = if description.votes == Some(false) { ", has no vote" } else { "" };
-            let fault = description.fault.map(|fault| format!(", {}", fault.word())).unwrap_or_default();
+            let fault =
+                description.fault.map(|fault| format!(", {}", fault.word())).unwrap_or_default();
             format!("up for {}{vote}{fault}", span_ms(description.uptime_ms))
         }
         Err(_) => "no response".to_owned(),
@@ -184,13 +213,24 @@ const NAMES_MAX: usize = 4;
 
 /// Lists the first few nodes, and counts the others.
 pub fn names(nodes: &[NodeName]) -> String {
-    let first_names = nodes.iter().take(NAMES_MAX).map(NodeName::to_string).collect::<Vec<_>>().join(", ");
-    if nodes.len() > NAMES_MAX { format!("{first_names} and {} more", nodes.len() - NAMES_MAX) } else { first_names }
+    let first_names =
+        nodes.iter().take(NAMES_MAX).map(NodeName::to_string).collect::<Vec<_>>().join(", ");
+    if nodes.len() > NAMES_MAX {
+        format!("{first_names} and {} more", nodes.len() - NAMES_MAX)
+    } else {
+        first_names
+    }
 }
 
-/// Formats the size, duration and rate of a finished transfer, such as `3 MiB in 850 ms (3.5 MiB/s)`.
+/// Formats the size, duration and rate of a finished transfer, such as
+/// `3 MiB in 850 ms (3.5 MiB/s)`.
 pub fn speed_summary(bytes: u64, duration: Duration) -> String {
-    format!("{} in {} ({}/s)", ByteCount(bytes), span(duration), ByteCount(per_second(bytes, duration)))
+    format!(
+        "{} in {} ({}/s)",
+        ByteCount(bytes),
+        span(duration),
+        ByteCount(per_second(bytes, duration))
+    )
 }
 
 /// Returns the rate of a transfer in bytes per second.

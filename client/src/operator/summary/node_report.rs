@@ -7,7 +7,11 @@ use crate::operator::report::{LeaderlessReport, ProcessReport};
 impl NodeReport {
     /// Returns the report for JSON.
     pub fn process(&self) -> ProcessReport {
-        ProcessReport::new(self.name, self.address, self.description.as_ref().map_err(String::as_str))
+        ProcessReport::new(
+            self.name,
+            self.address,
+            self.description.as_ref().map_err(String::as_str),
+        )
     }
 }
 
@@ -18,7 +22,11 @@ impl Leaderless {
         let diagnosis = self.diagnosis();
         let Some(problem) = diagnosis.reason() else { return String::new() };
 
-        let command = problem.command.as_ref().map(|command| format!("; see `{command}`")).unwrap_or_default();
+        let command = problem
+            .command
+            .as_ref()
+            .map(|command| format!("; see `{command}`"))
+            .unwrap_or_default();
         format!("{}: {}{command}", problem.message, problem.advice)
     }
 

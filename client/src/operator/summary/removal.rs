@@ -13,7 +13,10 @@ impl Removal {
         let place = match prefixes {
             [prefix] if !prefix.ends_with(b"/") => format!("whose names begin with {prefix:?}"),
             directories => {
-                format!("in {}", directories.iter().map(NameBytes::to_string).collect::<Vec<_>>().join(", "))
+                format!(
+                    "in {}",
+                    directories.iter().map(NameBytes::to_string).collect::<Vec<_>>().join(", ")
+                )
             }
         };
         format!("delete {} {place}? [y/N] ", self.format_counts("file", "files"))
@@ -40,7 +43,10 @@ impl Removal {
 
         check_complete(&text, "deleted", failed, stopped)?;
         if files + directories + gone == 0 {
-            return Err(Failure::new(FailureKind::NotFound, format_args!("no name begins with {prefix:?}")));
+            return Err(Failure::new(
+                FailureKind::NotFound,
+                format_args!("no name begins with {prefix:?}"),
+            ));
         }
         Ok(text)
     }
@@ -50,7 +56,9 @@ impl Removal {
         let files = format!("{} ({})", count(self.files, singular, plural), ByteCount(self.bytes));
         match self.directories {
             0 => files,
-            directories => format!("{files} and {}", count(directories, "directory", "directories")),
+            directories => {
+                format!("{files} and {}", count(directories, "directory", "directories"))
+            }
         }
     }
 }
@@ -62,10 +70,12 @@ mod tests {
 
     #[test]
     fn the_question_says_whether_a_prefix_or_directories_are_meant() {
-        let prompt = Removal { files: 3, bytes: 2048, ..Removal::default() }.question(&["photos".into()]);
+        let prompt =
+            Removal { files: 3, bytes: 2048, ..Removal::default() }.question(&["photos".into()]);
         assert_eq!(prompt, "delete 3 files (2 KiB) whose names begin with \"photos\"? [y/N] ");
 
-        let prompt = Removal { directories: 1, ..Removal::default() }.question(&["a/".into(), "b/".into()]);
+        let prompt =
+            Removal { directories: 1, ..Removal::default() }.question(&["a/".into(), "b/".into()]);
         assert_eq!(prompt, "delete 0 files (0 B) and 1 directory in a/, b/? [y/N] ");
     }
 
@@ -85,8 +95,12 @@ mod tests {
         );
 
         assert_eq!(summary(Removal::default()).unwrap_err().kind, FailureKind::NotFound);
-        let failure = summary(Removal { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
+        let failure =
+            summary(Removal { stopped: Some(ClientError::NoSeeds), ..done() }).unwrap_err();
         assert_eq!(failure.kind, FailureKind::Refused);
-        assert!(failure.message.starts_with("deleted 2 files (2 KiB), then stopped: "), "{failure}");
+        assert!(
+            failure.message.starts_with("deleted 2 files (2 KiB), then stopped: "),
+            "{failure}"
+        );
     }
 }

@@ -7,13 +7,20 @@ impl KeptCopies {
     #[must_use]
     pub fn words(self) -> (&'static str, &'static str) {
         match self {
-            KeptCopies::Locked => {
-                ("a locked version never gets fewer copies", "run this again when the locks have ended")
+            KeptCopies::Locked => (
+                "a locked version never gets fewer copies",
+                "run this again when the locks have ended",
+            ),
+            KeptCopies::LevelTooLow => {
+                ("that needs format level 2", "run this again after `dfs-cli upgrade finalize`")
             }
-            KeptCopies::LevelTooLow => ("that needs format level 2", "run this again after `dfs-cli upgrade finalize`"),
             KeptCopies::Denied => ("that needs the right manage", "ask a manager of the directory"),
-            KeptCopies::InUse => ("they are in use", "run this again when the uploads have finished"),
-            KeptCopies::InSnapshot => ("only an administrator changes those", "ask an administrator"),
+            KeptCopies::InUse => {
+                ("they are in use", "run this again when the uploads have finished")
+            }
+            KeptCopies::InSnapshot => {
+                ("only an administrator changes those", "ask an administrator")
+            }
         }
     }
 }

@@ -18,9 +18,14 @@ impl Restoration {
             return None;
         }
 
-        let mut text = "earlier operations were not undone; --since TIME undoes them too:".to_owned();
+        let mut text =
+            "earlier operations were not undone; --since TIME undoes them too:".to_owned();
         for operation in earlier.iter().take(EARLIER_SHOWN_MAX) {
-            text += &format!("\n  {} ago: {} removed", span(operation.age), count(operation.items, "name", "names"));
+            text += &format!(
+                "\n  {} ago: {} removed",
+                span(operation.age),
+                count(operation.items, "name", "names")
+            );
         }
         if earlier.len() > EARLIER_SHOWN_MAX {
             text += "\n  and more: see `dfs-cli list --deleted`";
@@ -34,7 +39,8 @@ impl Restoration {
     /// # Errors
     /// The restoration is incomplete, or restored nothing.
     pub fn summary(self, prefix: &NameBytes) -> Result<String, Failure> {
-        let Restoration { files, directories, bytes, blocked, newer, failed, stopped, earlier } = self;
+        let Restoration { files, directories, bytes, blocked, newer, failed, stopped, earlier } =
+            self;
 
         let mut text = format!("restored {} ({})", count(files, "file", "files"), ByteCount(bytes));
         if directories > 0 {
@@ -44,7 +50,8 @@ impl Restoration {
             text += &format!("; skipped {} (name in use)", count(blocked, "file", "files"));
         }
         if newer > 0 {
-            text += &format!("; skipped {} (written after that time)", count(newer, "file", "files"));
+            text +=
+                &format!("; skipped {} (written after that time)", count(newer, "file", "files"));
         }
 
         check_complete(&text, "restored", failed, stopped)?;
@@ -54,18 +61,23 @@ impl Restoration {
 
         // Nothing was restored, so explain why.
         if blocked > 0 {
-            return Err(
-                Failure::new(FailureKind::AlreadyExists, text).hint("restore single files under other names with --to")
-            );
+            return Err(Failure::new(FailureKind::AlreadyExists, text)
+                .hint("restore single files under other names with --to"));
         }
         if newer > 0 {
-            return Err(
-                Failure::new(FailureKind::NotFound, text).hint("`dfs-cli list --deleted` shows what can be restored")
-            );
+            return Err(Failure::new(FailureKind::NotFound, text)
+                .hint("`dfs-cli list --deleted` shows what can be restored"));
         }
 
-        let subject = if earlier.is_empty() { "no deleted file" } else { "no file that was deleted in this time" };
-        Err(Failure::new(FailureKind::NotFound, format_args!("{subject} has a name that begins with {prefix:?}")))
+        let subject = if earlier.is_empty() {
+            "no deleted file"
+        } else {
+            "no file that was deleted in this time"
+        };
+        Err(Failure::new(
+            FailureKind::NotFound,
+            format_args!("{subject} has a name that begins with {prefix:?}"),
+        ))
     }
 }
 
@@ -82,11 +94,18 @@ mod tests {
         assert_eq!(Restoration::default().earlier_operations(), None);
 
         let many: Vec<EarlierOperation> = (1..50).map(operation).collect();
-        let text = Restoration { earlier: many.clone(), ..Restoration::default() }.earlier_operations().unwrap();
+        let text = Restoration { earlier: many.clone(), ..Restoration::default() }
+            .earlier_operations()
+            .unwrap();
         let lines: Vec<&str> = text.lines().collect();
-        assert_eq!((lines[2], lines.len()), ("  4 min 10 s ago: 2 names removed", EARLIER_SHOWN_MAX + 2));
+        assert_eq!(
+            (lines[2], lines.len()),
+            ("  4 min 10 s ago: 2 names removed", EARLIER_SHOWN_MAX + 2)
+        );
 
-        let too_recent = Restoration { earlier: many, ..Restoration::default() }.summary(&"a/".into()).unwrap_err();
+        let too_recent = Restoration { earlier: many, ..Restoration::default() }
+            .summary(&"a/".into())
+            .unwrap_err();
         assert!(
             too_recent.kind == FailureKind::NotFound && too_recent.message.contains("in this time"),
             "{too_recent}"
@@ -98,18 +117,31 @@ mod tests {
         let done = || Restoration { files: 2, bytes: 2048, ..Restoration::default() };
         assert_eq!(done().summary(&"a/".into()).unwrap(), "restored 2 files (2 KiB)");
 
-        let only_directory = Restoration { directories: 1, ..Restoration::default() }.summary(&"a/".into()).unwrap();
+        let only_directory =
+            Restoration { directories: 1, ..Restoration::default() }.summary(&"a/".into()).unwrap();
         assert_eq!(only_directory, "restored 0 files (0 B) and 1 directory");
 
         let some_blocked = Restoration { blocked: 3, ..done() }.summary(&"a/".into()).unwrap();
         assert_eq!(some_blocked, "restored 2 files (2 KiB); skipped 3 files (name in use)");
-        let all_blocked = Restoration { blocked: 1, ..Restoration::default() }.summary(&"a/".into()).unwrap_err();
+        let all_blocked =
+            Restoration { blocked: 1, ..Restoration::default() }.summary(&"a/".into()).unwrap_err();
         assert_eq!(all_blocked.kind, FailureKind::AlreadyExists);
 
-        assert_eq!(Restoration { failed: 1, ..done() }.summary(&"a/".into()).unwrap_err().kind, FailureKind::Other);
-        assert_eq!(Restoration::default().summary(&"a/".into()).unwrap_err().kind, FailureKind::NotFound);
+        assert_eq!(
+            Restoration { failed: 1, ..done() }.summary(&"a/".into()).unwrap_err().kind,
+            FailureKind::Other
+        );
+        assert_eq!(
+            Restoration::default().summary(&"a/".into()).unwrap_err().kind,
+            FailureKind::NotFound
+        );
 
-        let failure = Restoration { stopped: Some(ClientError::NoSeeds), ..done() }.summary(&"a/".into()).unwrap_err();
-        assert!(failure.message.starts_with("restored 2 files (2 KiB), then stopped: "), "{failure}");
+        let failure = Restoration { stopped: Some(ClientError::NoSeeds), ..done() }
+            .summary(&"a/".into())
+            .unwrap_err();
+        assert!(
+            failure.message.starts_with("restored 2 files (2 KiB), then stopped: "),
+            "{failure}"
+        );
     }
 }

@@ -13,27 +13,34 @@ impl VerificationReport {
         let VerificationReport { files, gone, chunks, bytes, .. } = self;
         let copies = count(self.copies().checked(), "copy", "copies");
         let mut text = format!("checked {copies} of {} ", count(*chunks, "chunk", "chunks"));
-        let others =
-            self.others.iter().map(|(kind, number)| format!(", {}", count(*number, kind.words().0, kind.words().1)));
+        let others = self
+            .others
+            .iter()
+            .map(|(kind, number)| format!(", {}", count(*number, kind.words().0, kind.words().1)));
         let references = count(*files, "file", "files") + &others.collect::<String>();
         text += &format!("in {references} ({}) in {}\n", ByteCount(*bytes), span(duration));
 
         if self.is_partial {
-            text +=
-                "checked only files with a name: the metadata leader runs a release that cannot list older versions\n";
+            text += "checked only files with a name: the metadata leader runs a release that \
+                     cannot list older versions\n";
         }
         if self.denied > 0 {
-            text += &format!("skipped {} that you may not read\n", count(self.denied, "file", "files"));
+            text +=
+                &format!("skipped {} that you may not read\n", count(self.denied, "file", "files"));
         }
         if self.given_up_chunks > 0 {
-            text += &format!("{} given up\n", count(self.given_up_chunks, "lost chunk is", "lost chunks are"));
+            text += &format!(
+                "{} given up\n",
+                count(self.given_up_chunks, "lost chunk is", "lost chunks are")
+            );
         }
         if self.copies_to_make > 0 {
             let copies = count(self.copies_to_make, "copy is", "copies are");
             text += &format!("{copies} still to be made: see `dfs-cli status`\n");
         }
         if *gone > 0 {
-            text += &format!("skipped {} that others have deleted\n", count(*gone, "file", "files"));
+            text +=
+                &format!("skipped {} that others have deleted\n", count(*gone, "file", "files"));
         }
 
         text
@@ -50,15 +57,20 @@ impl VerificationReport {
 
         if lost_chunks > 0 {
             let first_file = self.affected.iter().find(|file| file.problems.lost_chunks > 0);
-            let place = first_file.map(|file| format!(", first in {}", file.label())).unwrap_or_default();
-            let message = format!("{} no intact copy{place}", count(lost_chunks, "chunk has", "chunks have"));
-            let hint = "start storage nodes that had copies, or upload the affected files again; `dfs-cli give-up` ends the alarm";
+            let place =
+                first_file.map(|file| format!(", first in {}", file.label())).unwrap_or_default();
+            let message =
+                format!("{} no intact copy{place}", count(lost_chunks, "chunk has", "chunks have"));
+            let hint = "start storage nodes that had copies, or upload the affected files again; \
+                        `dfs-cli give-up` ends the alarm";
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
 
         if bad_replicas > 0 {
-            let message = format!("{} damaged or missing", count(bad_replicas, "copy is", "copies are"));
-            let hint = "the cluster replaces them from intact copies; run the same command again in a few minutes";
+            let message =
+                format!("{} damaged or missing", count(bad_replicas, "copy is", "copies are"));
+            let hint = "the cluster replaces them from intact copies; run the same command again \
+                        in a few minutes";
             return Err(Failure::new(FailureKind::Integrity, message).hint(hint));
         }
 

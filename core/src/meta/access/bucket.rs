@@ -10,14 +10,16 @@ use crate::meta::inode::requester::NOBODY;
 use crate::meta::inode::{account, bucket, grants, inodes, mark, retention};
 use crate::meta::record::{EntryTarget, Resource};
 use crate::meta::state::{
-    BUCKET_SETTINGS, BUCKETS, KEPT_VERSIONS, LOCK_LIMITS, MULTIPARTS, OWNED_BUCKETS, Transaction, USERS,
+    BUCKET_SETTINGS, BUCKETS, KEPT_VERSIONS, LOCK_LIMITS, MULTIPARTS, OWNED_BUCKETS, Transaction,
+    USERS,
 };
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::{directory, former_name};
 use crate::model::{
-    ANONYMOUS, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, CreateBucket, EVERYONE, FileTarget, Locking,
-    MakeDirectory, MultipartId, Principal, RemoveBucket, RemoveDirectory, Right, Rights, SetBucketOwner, Versioning,
+    ANONYMOUS, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, CreateBucket, EVERYONE,
+    FileTarget, Locking, MakeDirectory, MultipartId, Principal, RemoveBucket, RemoveDirectory,
+    Right, Rights, SetBucketOwner, Versioning,
 };
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
@@ -26,7 +28,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// Creates a bucket, or turns an existing directory into one.
-pub fn create(tx: &mut Transaction<'_>, request: &CreateBucket) -> Result<BucketInfo, MetadataError> {
+pub fn create(
+    tx: &mut Transaction<'_>,
+    request: &CreateBucket,
+) -> Result<BucketInfo, MetadataError> {
     let owner = request.owner.clone().unwrap_or_else(|| tx.request.user.clone());
     let path = request.name.directory().into();
 
@@ -59,7 +64,8 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateBucket) -> Result<Bucket
         account::check_removed(&tx.state, &owner, user.settings.quota)?;
     }
 
-    let mut make_directory = MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: true };
+    let mut make_directory =
+        MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: true };
     make_directory.attributes.owner = user.settings.owner;
     let directory = match adopted_directory {
         Some(directory) => directory,
@@ -69,9 +75,14 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateBucket) -> Result<Bucket
 
     let name = request.name.clone();
     let created = tx.request.time;
-    let mut bucket = BucketInfo { directory, name, owner, created, versioning: Versioning::Off, locking: None };
+    let mut bucket =
+        BucketInfo { directory, name, owner, created, versioning: Versioning::Off, locking: None };
     let owner_grant = (Principal::User(bucket.owner.clone()), Rights::ALL);
-    bucket_setting::add_grants(tx, directory, request.acl.clone().into_iter().chain([owner_grant]).collect())?;
+    bucket_setting::add_grants(
+        tx,
+        directory,
+        request.acl.clone().into_iter().chain([owner_grant]).collect(),
+    )?;
     if request.has_locking {
         retention::permit(tx, &bucket)?;
         bucket_setting::set_versioning(tx, &mut bucket, Versioning::Enabled)?;
@@ -83,7 +94,10 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateBucket) -> Result<Bucket
 }
 
 /// Transfers a bucket to another user.
-pub fn set_owner(tx: &mut Transaction<'_>, request: &SetBucketOwner) -> Result<BucketInfo, MetadataError> {
+pub fn set_owner(
+    tx: &mut Transaction<'_>,
+    request: &SetBucketOwner,
+) -> Result<BucketInfo, MetadataError> {
     let id = request.bucket;
     let old_bucket = bucket::existing(&tx.state, request.bucket)?;
     let lock_days = user::existing(&tx.state, &request.owner)?.settings.lock_days;
@@ -99,7 +113,8 @@ pub fn set_owner(tx: &mut Transaction<'_>, request: &SetBucketOwner) -> Result<B
     }
 
     // Remove the old owner from the ACL. Setting the ACL grants all rights to the new owner.
-    let mut acl = bucket_setting::acl(&tx.state, id, &tx.get(BUCKET_SETTINGS, id)?.unwrap_or_default())?;
+    let mut acl =
+        bucket_setting::acl(&tx.state, id, &tx.get(BUCKET_SETTINGS, id)?.unwrap_or_default())?;
     acl.remove(&Principal::User(old_bucket.owner));
     bucket_setting::change(tx, &ChangeBucket { bucket: id, change: BucketChange::Acl(acl) })?;
     Ok(new_bucket)
@@ -140,11 +155,13 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     if request.keeps_files && bucket.versioning != Versioning::Off {
         return Err(BucketRefusal::WrongState.into());
     }
-    // Only an administrator may keep the files, because they would no longer count against the owner's quota.
+    // Only an administrator may keep the files, because they would no longer count against the
+    // owner's quota.
     if request.keeps_files && account.is_some() && !tx.request.is_privileged {
         return Err(Refusal::NotPermitted.into());
     }
-    let would_lose_files = !request.keeps_files && inodes::referred_directory(&tx.state, id)?.1.entries > 0;
+    let would_lose_files =
+        !request.keeps_files && inodes::referred_directory(&tx.state, id)?.1.entries > 0;
     if would_lose_files || has_kept_versions(tx, id)? || uploads.len() > FREED_PARTS_PER_ENTRY_MAX {
         return Err(BucketRefusal::NotEmpty.into());
     }
@@ -170,7 +187,11 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
     }
     directory::remove(
         tx,
-        &RemoveDirectory { path: bucket.name.directory().into(), when_empty: false, expected: None },
+        &RemoveDirectory {
+            path: bucket.name.directory().into(),
+            when_empty: false,
+            expected: None,
+        },
     )?;
     Ok(former_name::keep_for_owner(tx, &bucket)?)
 }
@@ -178,7 +199,8 @@ pub fn remove(tx: &mut Transaction<'_>, request: &RemoveBucket) -> Result<(), Me
 /// Returns true if the bucket has any row in [`KEPT_VERSIONS`].
 fn has_kept_versions(tx: &Transaction<'_>, bucket: InodeId) -> Result<bool, MetadataError> {
     let first_key = |id| (InodeId(id), NameBytes::default(), Reverse(CommitNumber(u64::MAX)));
-    let versions = KEPT_VERSIONS.range(first_key(bucket.0)..first_key(bucket.0 + 1)).keys(&tx.state, 1)?;
+    let versions =
+        KEPT_VERSIONS.range(first_key(bucket.0)..first_key(bucket.0 + 1)).keys(&tx.state, 1)?;
     Ok(!versions.is_empty())
 }
 
@@ -191,7 +213,10 @@ fn index_keys(bucket: &BucketInfo) -> [(String, String); 2] {
 
 impl Access<'_> {
     /// Checks that the caller may create a bucket for the requested owner.
-    pub(in crate::meta) fn may_create_bucket(&self, request: &CreateBucket) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_create_bucket(
+        &self,
+        request: &CreateBucket,
+    ) -> Result<Permit, MetadataError> {
         if self.user() == NOBODY || request.owner.as_ref().is_some_and(|owner| !self.owns(owner)) {
             return Err(Refusal::NotPermitted.into());
         }
@@ -199,17 +224,22 @@ impl Access<'_> {
             return self.require(&request.name.directory().into(), Right::Manage);
         }
 
-        // Refuse early if the user may not have buckets, so that it cannot probe which names are taken. Through a gateway, S3 reveals those names anyway.
+        // Refuse early if the user may not have buckets, so that it cannot probe which names are
+        // taken. Through a gateway, S3 reveals those names anyway.
         let limit = USERS.get(self.view, self.user().to_owned())?.unwrap_or_default().buckets_max;
         if limit == 0 && !self.requester.is_privileged && !self.is_signed() {
-            return Err(BucketRefusal::TooManyBuckets { user: self.user().to_owned(), limit }.into());
+            return Err(
+                BucketRefusal::TooManyBuckets { user: self.user().to_owned(), limit }.into()
+            );
         }
         Ok(Permit::ALL)
     }
 
     /// Checks a right on a path in a bucket, and returns the bucket.
     ///
-    /// The path is empty, or ends with a slash. Bucket names are public in S3, so a refusal for a gateway may name the bucket. Other callers learn nothing about an id on which they have no right.
+    /// The path is empty, or ends with a slash. Bucket names are public in S3, so a refusal for a
+    /// gateway may name the bucket. Other callers learn nothing about an id on which they have no
+    /// right.
     pub(super) fn require_in_bucket(
         &self,
         id: InodeId,
@@ -220,7 +250,10 @@ impl Access<'_> {
         let rights = self.rights_at(id, path)?;
         if rights.has(right) {
             Ok(bucket)
-        } else if self.is_signed() || !rights.is_empty() || self.is_on_the_way(&FileTarget::Inode(id))? {
+        } else if self.is_signed()
+            || !rights.is_empty()
+            || self.is_on_the_way(&FileTarget::Inode(id))?
+        {
             let name = NameBytes::concat(&[bucket.name.as_str().as_bytes(), b"/", path]);
             Err(self.requester.lacks(right, name.without_slash().into()).into())
         } else {
@@ -236,12 +269,17 @@ impl Access<'_> {
     ///
     /// # Errors
     /// [`BucketRefusal::NoSuchBucket`], or a caller with a certificate has no right there.
-    pub fn find_bucket(&self, FindBucket { name }: &FindBucket) -> Result<FoundBucket, MetadataError> {
+    pub fn find_bucket(
+        &self,
+        FindBucket { name }: &FindBucket,
+    ) -> Result<FoundBucket, MetadataError> {
         if !self.is_signed() {
             self.look_at(&name.directory().into())?;
         }
 
-        let id = OWNED_BUCKETS.get(self.view, (String::new(), name.to_string()))?.ok_or(BucketRefusal::NoSuchBucket)?;
+        let id = OWNED_BUCKETS
+            .get(self.view, (String::new(), name.to_string()))?
+            .ok_or(BucketRefusal::NoSuchBucket)?;
         let record = BUCKET_SETTINGS.get(self.view, id)?.unwrap_or_default();
         let mut public_grants = bucket_setting::acl(self.view, id, &record)?;
         public_grants.retain(
@@ -279,12 +317,14 @@ impl Access<'_> {
     /// Fails if the state cannot be read.
     pub fn list_buckets(&self, request: &ListBuckets) -> Result<Vec<BucketInfo>, MetadataError> {
         let root_grants = grants::on(self.view, InodeId::ROOT)?.0;
-        let sees_all = self.requester.is_privileged || root_grants.keys().any(|principal| self.is_own(principal));
+        let sees_all = self.requester.is_privileged
+            || root_grants.keys().any(|principal| self.is_own(principal));
 
         // The empty owner lists all buckets, and "~" sorts after every bucket name.
         let owner = if sees_all { "" } else { self.user() };
         let key = |name: &str| (owner.to_owned(), name.to_owned());
-        let owned_buckets = OWNED_BUCKETS.range(key("")..key("~")).after_key(request.after.as_deref().map(key));
+        let owned_buckets =
+            OWNED_BUCKETS.range(key("")..key("~")).after_key(request.after.as_deref().map(key));
         let mut ids: BTreeSet<InodeId> =
             owned_buckets.rows(self.view, LIST_PAGE_MAX)?.into_iter().map(|(_, id)| id).collect();
         if !sees_all {

@@ -1,13 +1,15 @@
 //! Changes the settings of a bucket. Its ACL and its policy are ordinary grants.
 //!
-//! A policy's record stores the rights that it added, so withdrawing the policy leaves rights that were granted in other ways.
+//! A policy's record stores the rights that it added, so withdrawing the policy leaves rights that
+//! were granted in other ways.
 
 use super::{grant, user};
 use crate::encoding;
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::{
-    BUCKET_SETTINGS_BYTES_MAX, DIRECTORY_GRANTS_MAX, LIFECYCLE_RULES_MAX, POLICY_GRANTS_MAX, RETENTION_DAYS_MAX,
+    BUCKET_SETTINGS_BYTES_MAX, DIRECTORY_GRANTS_MAX, LIFECYCLE_RULES_MAX, POLICY_GRANTS_MAX,
+    RETENTION_DAYS_MAX,
 };
 use crate::meta::cluster::revocation;
 use crate::meta::inode::{bucket, fence, grants, inodes, mark, retention, usage};
@@ -16,13 +18,17 @@ use crate::meta::state::{BUCKET_SETTINGS, BUCKETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::directory;
 use crate::model::{
-    BucketAcl, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, ChangeGrant, ChangedGrant, ChangedGrants,
-    FilePath, FileTarget, Locking, MakeDirectory, Parents, PolicyGrant, Principal, Revoked, Rights, Versioning,
+    BucketAcl, BucketChange, BucketInfo, BucketRefusal, ChangeBucket, ChangeGrant, ChangedGrant,
+    ChangedGrants, FilePath, FileTarget, Locking, MakeDirectory, Parents, PolicyGrant, Principal,
+    Revoked, Rights, Versioning,
 };
 use crate::refusal::Refusal;
 
 /// Changes one setting of a bucket. Returns the grants that changed as a result.
-pub fn change(tx: &mut Transaction<'_>, request: &ChangeBucket) -> Result<ChangedGrants, MetadataError> {
+pub fn change(
+    tx: &mut Transaction<'_>,
+    request: &ChangeBucket,
+) -> Result<ChangedGrants, MetadataError> {
     let id = request.bucket;
     let mut bucket = bucket::existing(&tx.state, request.bucket)?;
     let mut record = tx.get(BUCKET_SETTINGS, id)?.unwrap_or_default();
@@ -36,7 +42,8 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeBucket) -> Result<Change
         BucketChange::Tags(tags) => record.settings.tags = tags,
         BucketChange::Acl(mut acl) => {
             // The owner keeps all rights, unless that user was removed.
-            let is_owner_removed = revocation::is_revoked(&tx.state, &Revoked::User(bucket.owner.clone()))?;
+            let is_owner_removed =
+                revocation::is_revoked(&tx.state, &Revoked::User(bucket.owner.clone()))?;
             if is_owner_removed && tx.has(Behaviour::UserSettings) {
                 acl.remove(&Principal::User(bucket.owner.clone()));
             } else {
@@ -44,7 +51,8 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeBucket) -> Result<Change
             }
             editor.replace(tx, id, acl)?;
 
-            // That also replaced the policy's rights on the bucket's directory, so grant them again.
+            // That also replaced the policy's rights on the bucket's directory, so grant them
+            // again.
             let (mut on_bucket, on_subdirectories): (Vec<_>, Vec<_>) =
                 record.granted.into_iter().partition(|rights| rights.directory == id);
             for rights in &mut on_bucket {
@@ -77,7 +85,11 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeBucket) -> Result<Change
 }
 
 /// Enables object lock, or changes its default retention. The caller must store `bucket`.
-fn set_locking(tx: &mut Transaction<'_>, bucket: &mut BucketInfo, locking: Locking) -> Result<(), MetadataError> {
+fn set_locking(
+    tx: &mut Transaction<'_>,
+    bucket: &mut BucketInfo,
+    locking: Locking,
+) -> Result<(), MetadataError> {
     if bucket.versioning != Versioning::Enabled {
         return Err(BucketRefusal::WrongState.into());
     }
@@ -120,9 +132,15 @@ pub fn set_versioning(
 }
 
 /// Returns the grants on a bucket's directory, without the rights that its policy added.
-pub fn acl(view: &dyn StateReader, id: InodeId, record: &SettingsRecord) -> Result<BucketAcl, StateError> {
+pub fn acl(
+    view: &dyn StateReader,
+    id: InodeId,
+    record: &SettingsRecord,
+) -> Result<BucketAcl, StateError> {
     let mut acl = grants::on(view, id)?.0;
-    for PolicyRights { principal, added, .. } in record.granted.iter().filter(|granted| granted.directory == id) {
+    for PolicyRights { principal, added, .. } in
+        record.granted.iter().filter(|granted| granted.directory == id)
+    {
         acl.entry(principal.clone()).and_modify(|rights| *rights = rights.without(*added));
     }
 
@@ -131,9 +149,15 @@ pub fn acl(view: &dyn StateReader, id: InodeId, record: &SettingsRecord) -> Resu
 }
 
 /// Adds `acl` to the existing grants on a new bucket's directory.
-pub fn add_grants(tx: &mut Transaction<'_>, id: InodeId, mut acl: BucketAcl) -> Result<(), MetadataError> {
+pub fn add_grants(
+    tx: &mut Transaction<'_>,
+    id: InodeId,
+    mut acl: BucketAcl,
+) -> Result<(), MetadataError> {
     for (principal, old_rights) in grants::on(&tx.state, id)?.0 {
-        acl.entry(principal).and_modify(|rights| *rights = *rights | old_rights).or_insert(old_rights);
+        acl.entry(principal)
+            .and_modify(|rights| *rights = *rights | old_rights)
+            .or_insert(old_rights);
     }
     GrantEditor::default().replace(tx, id, acl)
 }
@@ -160,12 +184,19 @@ impl GrantEditor {
         added: Rights,
         removed: Rights,
     ) -> Result<Rights, MetadataError> {
-        let request =
-            ChangeGrant { directory: FileTarget::Inode(directory), principal: principal.clone(), added, removed };
+        let request = ChangeGrant {
+            directory: FileTarget::Inode(directory),
+            principal: principal.clone(),
+            added,
+            removed,
+        };
         let change @ ChangedGrant { before, after, .. } = grant::change(tx, &request)?;
 
         // Merge repeated changes to the same grant.
-        match self.changes.iter_mut().find(|(grantee, change)| grantee == principal && change.place.inode == directory)
+        match self
+            .changes
+            .iter_mut()
+            .find(|(grantee, change)| grantee == principal && change.place.inode == directory)
         {
             Some((_, earlier_change)) => earlier_change.after = after,
             None => self.changes.push((request.principal, change)),
@@ -176,7 +207,12 @@ impl GrantEditor {
     /// Replaces all grants on a directory.
     ///
     /// A user who had no grant there must exist, or be the caller.
-    fn replace(&mut self, tx: &mut Transaction<'_>, id: InodeId, acl: BucketAcl) -> Result<(), MetadataError> {
+    fn replace(
+        &mut self,
+        tx: &mut Transaction<'_>,
+        id: InodeId,
+        acl: BucketAcl,
+    ) -> Result<(), MetadataError> {
         if acl.len() > DIRECTORY_GRANTS_MAX {
             return Err(Refusal::TooManyGrants.into());
         }
@@ -204,12 +240,18 @@ impl GrantEditor {
     /// Grants a policy's rights, and records in `rights.added` which of them were new.
     ///
     /// A removed user is skipped.
-    fn grant(&mut self, tx: &mut Transaction<'_>, rights: &mut PolicyRights) -> Result<(), MetadataError> {
-        rights.added = match self.change(tx, rights.directory, &rights.principal, rights.wanted, Rights::NONE) {
-            Ok(old_rights) => rights.wanted.without(old_rights),
-            Err(MetadataError::Refused(Refusal::UserRemoved { .. })) => Rights::NONE,
-            Err(error) => return Err(error),
-        };
+    fn grant(
+        &mut self,
+        tx: &mut Transaction<'_>,
+        rights: &mut PolicyRights,
+    ) -> Result<(), MetadataError> {
+        rights.added =
+            match self.change(tx, rights.directory, &rights.principal, rights.wanted, Rights::NONE)
+            {
+                Ok(old_rights) => rights.wanted.without(old_rights),
+                Err(MetadataError::Refused(Refusal::UserRemoved { .. })) => Rights::NONE,
+                Err(error) => return Err(error),
+            };
         Ok(())
     }
 
@@ -234,13 +276,18 @@ impl GrantEditor {
             let directory = match below {
                 Some(name) => {
                     let path = FilePath { start: bucket, name, parents: Parents::Implicit };
-                    let request = MakeDirectory { path, attributes: tx.request.time.into(), is_exclusive: false };
+                    let request = MakeDirectory {
+                        path,
+                        attributes: tx.request.time.into(),
+                        is_exclusive: false,
+                    };
                     directory::make(tx, &request)?.inode
                 }
                 None => bucket,
             };
 
-            let mut record = PolicyRights { directory, principal, wanted: rights, added: Rights::NONE };
+            let mut record =
+                PolicyRights { directory, principal, wanted: rights, added: Rights::NONE };
             self.grant(tx, &mut record)?;
             records.push(record);
         }
@@ -257,7 +304,8 @@ impl GrantEditor {
         policy_rights: Vec<PolicyRights>,
     ) -> Result<(), MetadataError> {
         for PolicyRights { directory, principal, added, .. } in policy_rights {
-            let is_in_tree = inodes::get(&tx.state, directory)?.is_some_and(|record| record.links() > 0);
+            let is_in_tree =
+                inodes::get(&tx.state, directory)?.is_some_and(|record| record.links() > 0);
             if is_in_tree && mark::above(&tx.state, directory)?.0.contains(&bucket) {
                 self.change(tx, directory, &principal, Rights::NONE, added)?;
             }

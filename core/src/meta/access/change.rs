@@ -1,6 +1,8 @@
 //! Decides who may change names and attributes.
 //!
-//! A marked directory's grants and quota move with it. So removing or replacing one needs `manage` on its parent, and moving a tree that contains one needs `manage` on both the old and the new parent.
+//! A marked directory's grants and quota move with it. So removing or replacing one needs `manage`
+//! on its parent, and moving a tree that contains one needs `manage` on both the old and the new
+//! parent.
 
 use super::{Access, Permit, directory_of};
 use crate::id::InodeId;
@@ -10,18 +12,25 @@ use crate::meta::table::MetadataError;
 use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::replication;
 use crate::model::{
-    DeleteFiles, ExchangeNames, FilePath, FileTarget, MakeLink, MoveName, Purge, RemoveDirectory, Right, SetReplication,
+    DeleteFiles, ExchangeNames, FilePath, FileTarget, MakeLink, MoveName, Purge, RemoveDirectory,
+    Right, SetReplication,
 };
 
 impl Access<'_> {
-    pub(in crate::meta) fn may_delete(&self, request: &DeleteFiles) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_delete(
+        &self,
+        request: &DeleteFiles,
+    ) -> Result<Permit, MetadataError> {
         for file in &request.files {
             self.require_above(&file.path, Right::Write)?;
         }
         Ok(Permit::ALL)
     }
 
-    pub(in crate::meta) fn may_remove(&self, request: &RemoveDirectory) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_remove(
+        &self,
+        request: &RemoveDirectory,
+    ) -> Result<Permit, MetadataError> {
         self.require_above(&request.path, Right::Write)?;
         self.require_for_marks(&request.path, [&request.path])
     }
@@ -37,7 +46,10 @@ impl Access<'_> {
         self.require_for_marks(from, [from, to])
     }
 
-    pub(in crate::meta) fn may_exchange(&self, request: &ExchangeNames) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_exchange(
+        &self,
+        request: &ExchangeNames,
+    ) -> Result<Permit, MetadataError> {
         let [first, second] = &request.paths;
         self.require_above(first, Right::Read | Right::Write)?;
         self.require_above(second, Right::Read | Right::Write)?;
@@ -104,13 +116,18 @@ impl Access<'_> {
     }
 
     /// Requires `manage`, except that `write` can reset a file to its inherited replication.
-    pub(in crate::meta) fn may_set_replication(&self, request: &SetReplication) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_set_replication(
+        &self,
+        request: &SetReplication,
+    ) -> Result<Permit, MetadataError> {
         let permit = self.permit(&request.target)?;
         if !permit.rights.has(Right::Manage) && permit.rights.has(Right::Write) {
             let (id, _, record) = path::resolve(self.view, None, &request.target)?;
             let directory = path::nearest_directory(self.view, &request.target, id, &record)?;
             let inherited_copies = replication::inherited(self.view, directory)?;
-            if record.version().is_some() && request.copies.is_none_or(|copies| copies == inherited_copies) {
+            if record.version().is_some()
+                && request.copies.is_none_or(|copies| copies == inherited_copies)
+            {
                 return Ok(permit);
             }
         }

@@ -8,10 +8,13 @@ use crate::meta::cluster::revocation::{self, RecordRevocations};
 use crate::meta::cluster::{access_key, admission, invitation, issuer};
 use crate::meta::inode::{description, grants, inodes};
 use crate::meta::record::OriginRecord;
-use crate::meta::state::{ACCESS_KEYS, GRANTS, HOLDERS, ORIGINS, Transaction, USED_KEYS, WAITING_KEYS};
+use crate::meta::state::{
+    ACCESS_KEYS, GRANTS, HOLDERS, ORIGINS, Transaction, USED_KEYS, WAITING_KEYS,
+};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::model::{
-    AccessKeyId, ChangeGrant, CredentialId, FileTarget, JoinRefusal, KeyHolder, Maker, Principal, Revoked, Rights,
+    AccessKeyId, ChangeGrant, CredentialId, FileTarget, JoinRefusal, KeyHolder, Maker, Principal,
+    Revoked, Rights,
 };
 use crate::refusal::Refusal;
 use crate::time::WallTime;
@@ -27,7 +30,10 @@ const INFO_BYTES: usize = 256;
 /// Adds missing entries to the revocation list, and returns how many it added.
 ///
 /// Also deletes the users, access keys and rights that these entries revoke.
-pub fn record_revocations(tx: &mut Transaction<'_>, command: &RecordRevocations) -> Result<u64, MetadataError> {
+pub fn record_revocations(
+    tx: &mut Transaction<'_>,
+    command: &RecordRevocations,
+) -> Result<u64, MetadataError> {
     let mut new_entries = Vec::new();
     if tx.has(Behaviour::AllCredentialsRevoked) {
         for entry in &command.entries {
@@ -51,22 +57,31 @@ fn delete_revoked(tx: &mut Transaction<'_>, entry: &Revoked) -> Result<(), Metad
         Revoked::Key(_) | Revoked::Member(_) | Revoked::IssuersBefore(_) => Ok(()),
         Revoked::User(name) => user::delete(tx, name),
         Revoked::AccessKey(id, salt) => {
-            if let Some(key) = tx.get(ACCESS_KEYS, id.as_str().to_owned())?.filter(|key| key.info.salt == *salt) {
+            if let Some(key) =
+                tx.get(ACCESS_KEYS, id.as_str().to_owned())?.filter(|key| key.info.salt == *salt)
+            {
                 access_key::remove(tx, &key.info.user, id.as_str());
             }
             Ok(())
         }
         Revoked::Rights { directory, principal, rights, time } => {
             // Keep the rights that were granted again after the recovery.
-            let mut rights_by_origin = grants::by_origin(&tx.state, *directory, principal, *rights)?;
-            rights_by_origin.retain(|(_, origin)| origin.as_ref().is_none_or(|origin| origin.time <= *time));
-            let Some(removed) = rights_by_origin.into_iter().map(|(rights, _)| rights).reduce(BitOr::bitor) else {
+            let mut rights_by_origin =
+                grants::by_origin(&tx.state, *directory, principal, *rights)?;
+            rights_by_origin
+                .retain(|(_, origin)| origin.as_ref().is_none_or(|origin| origin.time <= *time));
+            let Some(removed) =
+                rights_by_origin.into_iter().map(|(rights, _)| rights).reduce(BitOr::bitor)
+            else {
                 return Ok(());
             };
 
             let directory = FileTarget::Inode(*directory);
             let principal = principal.clone();
-            match grant::change(tx, &ChangeGrant { directory, principal, added: Rights::NONE, removed }) {
+            match grant::change(
+                tx,
+                &ChangeGrant { directory, principal, added: Rights::NONE, removed },
+            ) {
                 // Ignore a directory that does not exist in the restored state.
                 Ok(_) | Err(MetadataError::Refused(Refusal::NotFound)) => Ok(()),
                 Err(error) => Err(error),
@@ -99,9 +114,16 @@ impl Access<'_> {
 
         let after = request.after.clone();
         let budget = PageBudget::new(u32::MAX);
-        let mut page = CredentialPage { view: self.view, after, budget, is_full: false, credentials: Vec::new() };
+        let mut page = CredentialPage {
+            view: self.view,
+            after,
+            budget,
+            is_full: false,
+            credentials: Vec::new(),
+        };
 
-        // List one kind after the other. Skip a large table if the cursor is past it, and otherwise resume at the cursor. The small tables are always read whole.
+        // List one kind after the other. Skip a large table if the cursor is past it, and otherwise
+        // resume at the cursor. The small tables are always read whole.
         match &request.after {
             None => page.add_keys(None)?,
             Some(CredentialId::Key(last)) => page.add_keys(Some(*last))?,
@@ -110,7 +132,8 @@ impl Access<'_> {
         page.add_issuers()?;
         page.add_invitations(now)?;
         match &request.after {
-            None | Some(CredentialId::Key(_) | CredentialId::Issuer(_) | CredentialId::Invitation(_)) => {
+            None
+            | Some(CredentialId::Key(_) | CredentialId::Issuer(_) | CredentialId::Invitation(_)) => {
                 page.add_access_keys(None)?
             }
             Some(CredentialId::AccessKey(last)) => page.add_access_keys(Some(last))?,
@@ -134,22 +157,37 @@ impl CredentialPage<'_> {
     }
 
     /// Adds a credential, unless an earlier page has it or this one is full.
-    fn add_with_origin(&mut self, credential: Credential, state: CredentialState, origin: Option<OriginRecord>) {
+    fn add_with_origin(
+        &mut self,
+        credential: Credential,
+        state: CredentialState,
+        origin: Option<OriginRecord>,
+    ) {
         if self.is_full || self.after >= Some(credential.id()) {
             return;
         }
 
         let mut info = match origin {
-            Some(origin) => {
-                CredentialInfo { credential, state, maker: origin.maker, made: Some(origin.made), host: origin.host }
+            Some(origin) => CredentialInfo {
+                credential,
+                state,
+                maker: origin.maker,
+                made: Some(origin.made),
+                host: origin.host,
+            },
+            None => {
+                CredentialInfo { credential, state, maker: Maker::Unknown, made: None, host: None }
             }
-            None => CredentialInfo { credential, state, maker: Maker::Unknown, made: None, host: None },
         };
 
         let mut name_bytes = 0;
         match &info.credential {
-            Credential::NodeKey(_, holder) | Credential::HostKey(_, holder) => info.host = holder.host.clone(),
-            Credential::Invitation(invitation_info) => info.maker = invitation::maker_of(invitation_info),
+            Credential::NodeKey(_, holder) | Credential::HostKey(_, holder) => {
+                info.host = holder.host.clone()
+            }
+            Credential::Invitation(invitation_info) => {
+                info.maker = invitation::maker_of(invitation_info)
+            }
             Credential::Grant(grant) => name_bytes = grant.name.len(),
             Credential::UserKey(..) | Credential::Issuer { .. } | Credential::AccessKey(_) => {}
         }
@@ -162,7 +200,8 @@ impl CredentialPage<'_> {
 
     /// Adds the keys of users, nodes and hosts, in the order of their ids.
     fn add_keys(&mut self, after: Option<KeyId>) -> Result<(), MetadataError> {
-        // Merge the three tables of keys. Reading `LIST_PAGE_MAX` rows from each is enough, because a page holds fewer keys than that.
+        // Merge the three tables of keys. Reading `LIST_PAGE_MAX` rows from each is enough, because
+        // a page holds fewer keys than that.
         let mut keys = BTreeMap::<KeyId, (KeyHolder, CredentialState)>::new();
         for (table, state) in [
             (WAITING_KEYS, CredentialState::Waiting),
@@ -187,12 +226,16 @@ impl CredentialPage<'_> {
     }
 
     fn add_issuers(&mut self) -> Result<(), StateError> {
-        let mut issuers: Vec<KeyId> = issuer::issuers(self.view)?.iter().map(|issuer| issuer.id).collect();
+        let mut issuers: Vec<KeyId> =
+            issuer::issuers(self.view)?.iter().map(|issuer| issuer.id).collect();
         let current_issuer = issuers.last().copied();
         issuers.sort_unstable();
 
         for key in issuers {
-            self.add(Credential::Issuer { key, is_present: Some(key) == current_issuer }, CredentialState::Valid)?;
+            self.add(
+                Credential::Issuer { key, is_present: Some(key) == current_issuer },
+                CredentialState::Valid,
+            )?;
         }
         Ok(())
     }
@@ -204,9 +247,9 @@ impl CredentialPage<'_> {
                 _ if info.expires <= now => continue,
                 Ok(_) if info.used >= info.uses => CredentialState::UsedUp,
                 Ok(_) => CredentialState::Valid,
-                Err(MetadataError::Refused(Refusal::Join(JoinRefusal::Revoked) | Refusal::UserRemoved { .. })) => {
-                    CredentialState::Revoked
-                }
+                Err(MetadataError::Refused(
+                    Refusal::Join(JoinRefusal::Revoked) | Refusal::UserRemoved { .. },
+                )) => CredentialState::Revoked,
                 Err(error) => return Err(error),
             };
             self.add(Credential::Invitation(info), state)?;
@@ -215,7 +258,8 @@ impl CredentialPage<'_> {
     }
 
     fn add_access_keys(&mut self, after: Option<&AccessKeyId>) -> Result<(), StateError> {
-        let mut rows = ACCESS_KEYS.range(..).after_key(after.map(|id| id.as_str().to_owned())).scan();
+        let mut rows =
+            ACCESS_KEYS.range(..).after_key(after.map(|id| id.as_str().to_owned())).scan();
         while !self.is_full
             && let Some((_, key)) = rows.next(self.view)?
         {
@@ -234,16 +278,29 @@ impl CredentialPage<'_> {
         while !self.is_full
             && let Some((directory, grants)) = rows.next(self.view)?
         {
-            let name = description::whole_name_of(self.view, directory, &inodes::referred(self.view, directory)?)?;
+            let name = description::whole_name_of(
+                self.view,
+                directory,
+                &inodes::referred(self.view, directory)?,
+            )?;
             for (principal, rights) in grants.0 {
                 let is_removed = match &principal {
-                    Principal::User(user) => revocation::is_revoked(self.view, &Revoked::User(user.clone()))?,
+                    Principal::User(user) => {
+                        revocation::is_revoked(self.view, &Revoked::User(user.clone()))?
+                    }
                     Principal::Group(_) => false,
                 };
-                let state = if is_removed { CredentialState::Revoked } else { CredentialState::Valid };
+                let state =
+                    if is_removed { CredentialState::Revoked } else { CredentialState::Valid };
 
-                for (rights, origin) in grants::by_origin(self.view, directory, &principal, rights)? {
-                    let grant = Grant { directory, name: name.clone(), principal: principal.clone(), rights };
+                for (rights, origin) in grants::by_origin(self.view, directory, &principal, rights)?
+                {
+                    let grant = Grant {
+                        directory,
+                        name: name.clone(),
+                        principal: principal.clone(),
+                        rights,
+                    };
                     self.add_with_origin(Credential::Grant(grant), state, origin);
                 }
             }

@@ -11,7 +11,10 @@ use crate::refusal::Refusal;
 use crate::wire::metadata::{Grant, ListGrants, ShowGrants};
 
 /// Changes the rights that a user or group has on a directory.
-pub fn change(tx: &mut Transaction<'_>, request: &ChangeGrant) -> Result<ChangedGrant, MetadataError> {
+pub fn change(
+    tx: &mut Transaction<'_>,
+    request: &ChangeGrant,
+) -> Result<ChangedGrant, MetadataError> {
     let ChangeGrant { ref directory, ref principal, added, removed } = *request;
     let has_unknown_rights = !added.without(Rights::ALL).is_empty();
     if has_unknown_rights {
@@ -33,14 +36,19 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeGrant) -> Result<Changed
     // Granting a right that already exists makes the caller its granter.
     grants::record_maker(tx, id, principal, added & before & after)?;
 
-    Ok(ChangedGrant { place: EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?), before, after })
+    Ok(ChangedGrant {
+        place: EventPlace::new(id, &description::whole_name_of(&tx.state, id, &record)?),
+        before,
+        after,
+    })
 }
 
 impl Access<'_> {
     /// Returns one page of the grants of a user or group.
     ///
     /// # Errors
-    /// [`Refusal::NotPermitted`] unless the caller is that user, a member of that group, or an administrator.
+    /// [`Refusal::NotPermitted`] unless the caller is that user, a member of that group, or an
+    /// administrator.
     pub fn list_grants(&self, request: &ListGrants) -> Result<Vec<Grant>, MetadataError> {
         if !self.requester.is(&request.principal) {
             self.require_admin()?;
@@ -50,7 +58,9 @@ impl Access<'_> {
         let mut page = Vec::new();
         let mut budget = PageBudget::new(u32::MAX);
         let mut rows = grants::of(&request.principal, request.after);
-        while let Some(((principal, directory), IndexedGrant { rights, .. })) = rows.next(self.view)? {
+        while let Some(((principal, directory), IndexedGrant { rights, .. })) =
+            rows.next(self.view)?
+        {
             let record = inodes::referred(self.view, directory)?;
             // Skip removed directories.
             if record.links() == 0 {
@@ -74,7 +84,8 @@ impl Access<'_> {
         self.look_at(&request.target)?.ok_or(Refusal::NotFound)?;
         let (id, _, record) = path::resolve(self.view, None, &request.target)?;
         let nearest_directory = path::nearest_directory(self.view, &request.target, id, &record)?;
-        let is_manager = self.requester.in_directory(self.view, nearest_directory)?.has(Right::Manage);
+        let is_manager =
+            self.requester.in_directory(self.view, nearest_directory)?.has(Right::Manage);
 
         let mut page = Vec::new();
         let mut budget = PageBudget::new(u32::MAX);
@@ -91,7 +102,11 @@ impl Access<'_> {
                 continue;
             }
 
-            let name = description::whole_name_of(self.view, directory, &inodes::referred(self.view, directory)?)?;
+            let name = description::whole_name_of(
+                self.view,
+                directory,
+                &inodes::referred(self.view, directory)?,
+            )?;
             for (principal, rights) in visible_grants.into_iter().skip(skip_count) {
                 if !budget.take(name.len()) {
                     return Ok(page);

@@ -14,7 +14,10 @@ use crate::time::FileTime;
 use crate::wire::metadata::{CreateAccessKey, ListAccessKeys};
 
 /// Adds an access key for an existing user.
-pub fn add(tx: &mut Transaction<'_>, AddAccessKey { record }: &AddAccessKey) -> Result<AccessKeyInfo, MetadataError> {
+pub fn add(
+    tx: &mut Transaction<'_>,
+    AddAccessKey { record }: &AddAccessKey,
+) -> Result<AccessKeyInfo, MetadataError> {
     user::existing(&tx.state, &record.info.user)?;
     access_key::add(tx, record)
 }
@@ -44,7 +47,10 @@ impl Access<'_> {
     }
 
     /// Checks that the caller may add this key. Only an administrator can import a key.
-    pub(in crate::meta) fn may_add_key(&self, info: &AccessKeyInfo) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_add_key(
+        &self,
+        info: &AccessKeyInfo,
+    ) -> Result<Permit, MetadataError> {
         self.require_owner(&info.user)?;
         if info.is_imported {
             self.require_admin()?;
@@ -53,7 +59,10 @@ impl Access<'_> {
     }
 
     /// Checks that the caller may revoke a key. Another user's key is reported as missing.
-    pub(in crate::meta) fn may_revoke_key(&self, request: &RevokeAccessKey) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_revoke_key(
+        &self,
+        request: &RevokeAccessKey,
+    ) -> Result<Permit, MetadataError> {
         let owner = access_key::find(self.view, &request.id)?.info.user;
         self.require_owner(&owner).map_err(|_| BucketRefusal::NoSuchAccessKey)?;
         Ok(Permit::ALL)
@@ -63,10 +72,20 @@ impl Access<'_> {
     ///
     /// # Errors
     /// The caller may not add this key.
-    pub fn seal_access_key(&self, request: CreateAccessKey, salt: u64) -> Result<AddAccessKey, MetadataError> {
+    pub fn seal_access_key(
+        &self,
+        request: CreateAccessKey,
+        salt: u64,
+    ) -> Result<AddAccessKey, MetadataError> {
         let CreateAccessKey { id, user, imported } = request;
         let user = user.unwrap_or_else(|| self.requester.user.clone());
-        let info = AccessKeyInfo { id, user, salt, created: FileTime::default(), is_imported: imported.is_some() };
+        let info = AccessKeyInfo {
+            id,
+            user,
+            salt,
+            created: FileTime::default(),
+            is_imported: imported.is_some(),
+        };
 
         self.may_add_key(&info)?;
         access_key::seal(self.view, info, imported.as_ref())
@@ -76,7 +95,10 @@ impl Access<'_> {
     ///
     /// # Errors
     /// The caller asks for another user's keys, and is not an administrator.
-    pub fn list_access_keys(&self, request: &ListAccessKeys) -> Result<Vec<AccessKeyInfo>, MetadataError> {
+    pub fn list_access_keys(
+        &self,
+        request: &ListAccessKeys,
+    ) -> Result<Vec<AccessKeyInfo>, MetadataError> {
         let after = request.after.as_ref().map(|(user, id)| (user.clone(), id.as_str().to_owned()));
 
         // By default, an administrator lists all keys, and a user lists its own.
@@ -91,7 +113,9 @@ impl Access<'_> {
                 if after >= Some(row("~")) {
                     return Ok(Vec::new());
                 }
-                USER_KEYS.range(row("")..row("~")).after_key(after.filter(|(last_user, _)| last_user == user))
+                USER_KEYS
+                    .range(row("")..row("~"))
+                    .after_key(after.filter(|(last_user, _)| last_user == user))
             }
         };
 

@@ -1,6 +1,8 @@
 //! Lists files, the trash and open uploads for a caller.
 //!
-//! A listing is checked once, at its directory. If the caller lacks `list` there, it sees only the directories that lead to its grants, and the contents below those grants. A listing never reads hidden names, so neither its pages nor its timing reveal them.
+//! A listing is checked once, at its directory. If the caller lacks `list` there, it sees only the
+//! directories that lead to its grants, and the contents below those grants. A listing never reads
+//! hidden names, so neither its pages nor its timing reveal them.
 
 use super::{Access, Permit, directory_of};
 use crate::id::InodeId;
@@ -11,7 +13,9 @@ use crate::meta::tree::{deleted, level, listing};
 use crate::model::Right;
 use crate::name::NameBytes;
 use crate::time::ClusterTime;
-use crate::wire::metadata::{DeletedPage, EntryPage, ListDeleted, ListFiles, ListLevel, ListUploads, UploadList};
+use crate::wire::metadata::{
+    DeletedPage, EntryPage, ListDeleted, ListFiles, ListLevel, ListUploads, UploadList,
+};
 use std::cmp::Reverse;
 
 impl Access<'_> {
@@ -34,7 +38,8 @@ impl Access<'_> {
         // Without `list`, show only the subdirectories that lead to the caller's grants.
         let walk = self.descend(request.start, path)?;
         let ways = self.ways()?;
-        let subdirectories = walk.directory.map(|directory| ways.through(directory)).unwrap_or_default();
+        let subdirectories =
+            walk.directory.map(|directory| ways.through(directory)).unwrap_or_default();
         if subdirectories.is_empty() {
             return Err(self.deny(request.start, path, Right::List));
         }
@@ -49,7 +54,8 @@ impl Access<'_> {
             }
 
             let mut entry = listing::entry_at(self.view, &name, id)?;
-            Permit::by_name(walk.rights | self.requester.granted_on(self.view, id)?).conceal(&mut entry);
+            Permit::by_name(walk.rights | self.requester.granted_on(self.view, id)?)
+                .conceal(&mut entry);
             page.more = !budget.take(entry.bytes());
             if page.more {
                 break;
@@ -73,9 +79,12 @@ impl Access<'_> {
         // Return the first non-empty page among the subtrees that the caller may list.
         let mut prefixes = self.listable(&request.prefix)?.into_iter();
         while let Some(prefix) = prefixes.next() {
-            // Drop the cursor when entering a new subtree, so that its first page includes the directory itself.
-            let after = request.after.clone().filter(|after| prefix == request.prefix || *after >= prefix);
-            let page = listing::list(self.view, &ListFiles { prefix, after, limit: request.limit })?;
+            // Drop the cursor when entering a new subtree, so that its first page includes the
+            // directory itself.
+            let after =
+                request.after.clone().filter(|after| prefix == request.prefix || *after >= prefix);
+            let page =
+                listing::list(self.view, &ListFiles { prefix, after, limit: request.limit })?;
             if !page.entries.is_empty() || page.more {
                 return Ok(EntryPage { more: page.more || prefixes.len() > 0, ..page });
             }
@@ -87,9 +96,14 @@ impl Access<'_> {
     ///
     /// # Errors
     /// Those of [`Access::list`].
-    pub fn list_deleted(&self, now: ClusterTime, request: &ListDeleted) -> Result<DeletedPage, MetadataError> {
+    pub fn list_deleted(
+        &self,
+        now: ClusterTime,
+        request: &ListDeleted,
+    ) -> Result<DeletedPage, MetadataError> {
         let prefixes = self.listable(&request.prefix)?.into_iter();
-        let mut prefixes = prefixes.filter(|prefix| !request.whole_name || *prefix == request.prefix);
+        let mut prefixes =
+            prefixes.filter(|prefix| !request.whole_name || *prefix == request.prefix);
 
         // Return the first non-empty page among the subtrees that the caller may list.
         while let Some(prefix) = prefixes.next() {
@@ -97,7 +111,9 @@ impl Access<'_> {
             let page = deleted::list_deleted(self.view, &self.requester, now, &subtree_request)?;
             if !page.files.is_empty() || page.next.is_some() {
                 // At the end of this subtree, point the cursor at the start of the next one.
-                let next = page.next.or_else(|| Some(REMOVED.encode(&(prefixes.next()?, Reverse(u64::MAX)))));
+                let next = page
+                    .next
+                    .or_else(|| Some(REMOVED.encode(&(prefixes.next()?, Reverse(u64::MAX)))));
                 return Ok(DeletedPage { next, ..page });
             }
         }
@@ -112,8 +128,11 @@ impl Access<'_> {
         // Return the first non-empty page among the subtrees that the caller may list.
         let mut prefixes = self.listable(&request.prefix)?.into_iter();
         while let Some(prefix) = prefixes.next() {
-            let page =
-                open_upload::list_uploads(self.view, &self.requester, &ListUploads { prefix, ..request.clone() })?;
+            let page = open_upload::list_uploads(
+                self.view,
+                &self.requester,
+                &ListUploads { prefix, ..request.clone() },
+            )?;
             if !page.uploads.is_empty() || page.more {
                 return Ok(UploadList { more: page.more || prefixes.len() > 0, ..page });
             }

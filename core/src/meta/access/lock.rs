@@ -8,7 +8,9 @@ use crate::meta::session::{claim, expired, lifetime};
 use crate::meta::state::{CLAIMS, SESSIONS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::attribute;
-use crate::model::{FileTarget, ForgetSessions, ListEntry, Lock, LockMode, ResumeSession, Right, Rights, SetClaim};
+use crate::model::{
+    FileTarget, ForgetSessions, ListEntry, Lock, LockMode, ResumeSession, Right, Rights, SetClaim,
+};
 use crate::name::FileName;
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
@@ -27,7 +29,8 @@ pub(super) fn needed_for<'l>(locks: impl IntoIterator<Item = &'l Lock>) -> Right
 impl Access<'_> {
     /// Checks that the caller may hold a file with the requested locks.
     ///
-    /// Holding a file needs `read` or `write`. Locks that the session already has need no rights, so that it can always release them one by one.
+    /// Holding a file needs `read` or `write`. Locks that the session already has need no rights,
+    /// so that it can always release them one by one.
     pub(in crate::meta) fn may_claim(&self, request: &SetClaim) -> Result<Permit, MetadataError> {
         let Some(locks) = &request.locks else { return Ok(Permit::ALL) };
         if self.requester.is_privileged {
@@ -39,8 +42,10 @@ impl Access<'_> {
             return Err(Refusal::NotPermitted.into());
         }
 
-        let held_locks = CLAIMS.get(self.view, request.inode)?.unwrap_or_default().0.remove(&request.session);
-        let is_held = |lock: &Lock| held_locks.iter().flatten().any(|held_lock| held_lock.covers(lock));
+        let held_locks =
+            CLAIMS.get(self.view, request.inode)?.unwrap_or_default().0.remove(&request.session);
+        let is_held =
+            |lock: &Lock| held_locks.iter().flatten().any(|held_lock| held_lock.covers(lock));
         let needed_rights = needed_for(locks.iter().filter(|lock| !is_held(lock)));
         if held_locks.is_some() && needed_rights.is_empty() {
             return self.permit(&FileTarget::Inode(request.inode));
@@ -50,7 +55,10 @@ impl Access<'_> {
     }
 
     /// Checks that the caller still has the rights for all locks of an expired session.
-    pub(in crate::meta) fn may_resume(&self, request: &ResumeSession) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_resume(
+        &self,
+        request: &ResumeSession,
+    ) -> Result<Permit, MetadataError> {
         for (inode, locks) in expired::locks_of(self.view, request.session, &self.requester.user)? {
             self.require_open(inode, needed_for(&locks))?;
         }
@@ -63,15 +71,22 @@ impl Access<'_> {
             return Ok(Permit::ALL);
         }
 
-        // A file that is not stored yet belongs to the user who reserved its id. Otherwise, anybody could lock the files that others are about to create.
-        if inodes::get(self.view, inode)?.is_none() && reservation::is_of(self.view, inode, &self.requester.user)? {
+        // A file that is not stored yet belongs to the user who reserved its id. Otherwise, anybody
+        // could lock the files that others are about to create.
+        if inodes::get(self.view, inode)?.is_none()
+            && reservation::is_of(self.view, inode, &self.requester.user)?
+        {
             return Ok(Permit::ALL);
         }
 
         // Besides the needed rights, opening takes either `write` or `read`.
         let target = FileTarget::Inode(inode);
         let permit = self.require(&target, needed)?;
-        if permit.rights.has(Right::Write) { Ok(permit) } else { self.require(&target, Right::Read) }
+        if permit.rights.has(Right::Write) {
+            Ok(permit)
+        } else {
+            self.require(&target, Right::Read)
+        }
     }
 
     /// Returns another session's lock that conflicts with the requested one, if any.
@@ -85,11 +100,15 @@ impl Access<'_> {
 
     /// Like [`Access::find_conflict`], but also checks the locks of expired sessions.
     ///
-    /// If no live lock conflicts, returns the expired sessions that do. The leader must forget them before it replies.
+    /// If no live lock conflicts, returns the expired sessions that do. The leader must forget them
+    /// before it replies.
     ///
     /// # Errors
     /// The caller may neither read nor write the file.
-    pub fn test_lock(&self, request: &FindConflict) -> Result<(Option<Lock>, ForgetSessions), MetadataError> {
+    pub fn test_lock(
+        &self,
+        request: &FindConflict,
+    ) -> Result<(Option<Lock>, ForgetSessions), MetadataError> {
         Ok(match self.find_conflict(request)? {
             None => (None, expired::in_conflict(self.view, request)?),
             conflict => (conflict, ForgetSessions { sessions: Vec::new() }),
@@ -114,7 +133,10 @@ impl Access<'_> {
     ///
     /// # Errors
     /// The request has too many files.
-    pub fn find_unchanged(&self, FindUnchanged { revisions }: &FindUnchanged) -> Result<Vec<InodeId>, MetadataError> {
+    pub fn find_unchanged(
+        &self,
+        FindUnchanged { revisions }: &FindUnchanged,
+    ) -> Result<Vec<InodeId>, MetadataError> {
         if revisions.len() > CHECKED_INODES_MAX {
             return Err(Refusal::TooLarge.into());
         }

@@ -1,6 +1,8 @@
 //! Revokes claims (locks and held files) whose users no longer have the rights for them.
 //!
-//! Otherwise such a user could block a file forever, or keep its quota full. Changes to grants and groups affect rights, and so do moves, but a log entry cannot find the affected claims. So the leader scans all claims repeatedly.
+//! Otherwise such a user could block a file forever, or keep its quota full. Changes to grants and
+//! groups affect rights, and so do moves, but a log entry cannot find the affected claims. So the
+//! leader scans all claims repeatedly.
 
 use super::Access;
 use super::lock::needed_for;
@@ -42,12 +44,14 @@ impl ClaimPass {
     /// Fails if the state cannot be read.
     pub fn advance(&mut self, view: &dyn StateReader) -> Result<TakeClaims, StateError> {
         if self.unchecked.is_empty() {
-            self.unchecked = CLAIMED_BY.range(..).after_key(self.last).keys(view, CLAIMS_PER_PASS_MAX)?;
+            self.unchecked =
+                CLAIMED_BY.range(..).after_key(self.last).keys(view, CLAIMS_PER_PASS_MAX)?;
             let is_truncated = self.unchecked.len() == CLAIMS_PER_PASS_MAX;
             self.last = if is_truncated { self.unchecked.last().copied() } else { None };
         }
 
-        let batch = self.unchecked.split_off(self.unchecked.len().saturating_sub(CLAIMS_CHECKED_AT_ONCE));
+        let batch =
+            self.unchecked.split_off(self.unchecked.len().saturating_sub(CLAIMS_CHECKED_AT_ONCE));
         let mut claims = Vec::new();
         for (session, inode) in batch {
             if forbidden_locks(view, session, inode)?.is_some() {
@@ -76,8 +80,11 @@ fn forbidden_locks(
     session: SessionId,
     inode: InodeId,
 ) -> Result<Option<Vec<Lock>>, StateError> {
-    let Some(record) = SESSIONS.get(view, session)?.filter(|record| !record.is_privileged) else { return Ok(None) };
-    let Some(locks) = CLAIMS.get(view, inode)?.and_then(|mut claims| claims.0.remove(&session)) else {
+    let Some(record) = SESSIONS.get(view, session)?.filter(|record| !record.is_privileged) else {
+        return Ok(None);
+    };
+    let Some(locks) = CLAIMS.get(view, inode)?.and_then(|mut claims| claims.0.remove(&session))
+    else {
         return Ok(None);
     };
 

@@ -38,7 +38,8 @@ fn status(view: &dyn StateReader, root: InodeId) -> Result<MirrorStatus, Metadat
     let cluster = query::cluster(view)?.ok_or(Refusal::Unavailable)?.0.id;
     let counters = query::counters(view)?;
     let has_versions = counters.versioned_buckets > 0
-        && (root == InodeId::ROOT || bucket::versioned_among(view, &mark::above(view, root)?)?.is_some());
+        && (root == InodeId::ROOT
+            || bucket::versioned_among(view, &mark::above(view, root)?)?.is_some());
 
     Ok(MirrorStatus {
         place: MirrorSource { cluster, root },
@@ -64,7 +65,11 @@ impl Access<'_> {
     ///
     /// # Errors
     /// The directory is not a target, or the caller is neither its user nor an administrator.
-    pub fn accept_mirror_report(&self, root: InodeId, claim: RunnerClaim) -> Result<MirrorStatus, MetadataError> {
+    pub fn accept_mirror_report(
+        &self,
+        root: InodeId,
+        claim: RunnerClaim,
+    ) -> Result<MirrorStatus, MetadataError> {
         self.require(&FileTarget::Inode(root), Right::Write)?;
         let status = status(self.view, root::directory(self.view, &FileTarget::Inode(root))?)?;
 
@@ -82,13 +87,17 @@ impl Access<'_> {
     ///
     /// # Errors
     /// The snapshot does not exist, or the caller may not list and read all of it.
-    pub fn trace_inode(&self, TraceInode { revision }: TraceInode) -> Result<Option<TracedInode>, MetadataError> {
+    pub fn trace_inode(
+        &self,
+        TraceInode { revision }: TraceInode,
+    ) -> Result<Option<TracedInode>, MetadataError> {
         let root = SNAPSHOTS.get(self.view, revision.commit)?.ok_or(Refusal::NotFound)?.root;
         self.require(&FileTarget::Inode(root), Right::List | Right::Read)?;
 
         let snapshot = Snapshot { root, number: revision.commit };
         let id = revision.inode.original();
-        // A snapshot's view includes the directories above its root, but they are not part of the snapshot.
+        // A snapshot's view includes the directories above its root, but they are not part of the
+        // snapshot.
         let is_above_root = id != root && PastView::new(self.view, snapshot).leads_to_root(id)?;
         let Some(file) = PastFile::read(self.view, snapshot, id)? else { return Ok(None) };
         if is_above_root {

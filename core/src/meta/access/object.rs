@@ -13,8 +13,8 @@ use crate::meta::tree::object;
 use crate::model::{BucketInfo, DeleteObjects, ExtendedAttributes, ObjectKey, Right};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
-    GroupLocations, GroupPage, KeyPage, KeySelection, ListMultiparts, ListObjects, ListParts, ListVersions,
-    MultipartInfo, ObjectSummary, OpenObject, OpenedObject, PartPage,
+    GroupLocations, GroupPage, KeyPage, KeySelection, ListMultiparts, ListObjects, ListParts,
+    ListVersions, MultipartInfo, ObjectSummary, OpenObject, OpenedObject, PartPage,
 };
 
 impl Access<'_> {
@@ -28,7 +28,10 @@ impl Access<'_> {
         self.require_in_bucket(keys.bucket, directory_of(keys.prefix.as_bytes()), Right::List)
     }
 
-    pub(in crate::meta) fn may_write_object(&self, key: &ObjectKey) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_write_object(
+        &self,
+        key: &ObjectKey,
+    ) -> Result<Permit, MetadataError> {
         self.require_object(key, Right::Write)?;
         Ok(Permit::by_name(self.rights_at(key.bucket, directory_of(&key.text()))?))
     }
@@ -36,7 +39,10 @@ impl Access<'_> {
     /// Checks that the caller may write at least one of the keys, all in the same bucket.
     ///
     /// The command itself checks each key, and refuses the forbidden ones individually.
-    pub(in crate::meta) fn may_delete_objects(&self, request: &DeleteObjects) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_delete_objects(
+        &self,
+        request: &DeleteObjects,
+    ) -> Result<Permit, MetadataError> {
         if request.objects.windows(2).any(|pair| pair[0].key.bucket != pair[1].key.bucket) {
             return Err(Refusal::Malformed.into());
         }
@@ -58,12 +64,17 @@ impl Access<'_> {
     ///
     /// # Errors
     /// The caller may not read it, or it does not exist.
-    pub fn open_object(&self, request: &OpenObject) -> Result<(OpenedObject, Vec<GroupLocations>), MetadataError> {
+    pub fn open_object(
+        &self,
+        request: &OpenObject,
+    ) -> Result<(OpenedObject, Vec<GroupLocations>), MetadataError> {
         let OpenObject { key, version, parts, locates } = request;
         let bucket = self.require_object(key, Right::Read)?;
         let object_version = object::existing(self.view, &bucket, key, *version)?;
-        let summary = object_version.summary(&bucket, String::from_utf8_lossy(&key.text()).into_owned());
-        let (lock, upload) = object_version.record().map(|record| (record.lock, record.upload)).unwrap_or_default();
+        let summary =
+            object_version.summary(&bucket, String::from_utf8_lossy(&key.text()).into_owned());
+        let (lock, upload) =
+            object_version.record().map(|record| (record.lock, record.upload)).unwrap_or_default();
 
         // Only a version from a multipart upload has parts.
         let parts = match object_version.bytes() {
@@ -94,14 +105,20 @@ impl Access<'_> {
         };
         let part_count = upload.map_or(0, |(_, count)| count);
         let locations = GroupPage::default();
-        Ok((OpenedObject { summary, bucket, extended, lock, file, part_count, parts, locations }, groups))
+        Ok((
+            OpenedObject { summary, bucket, extended, lock, file, part_count, parts, locations },
+            groups,
+        ))
     }
 
     /// Returns one page of the current objects.
     ///
     /// # Errors
     /// There is no such bucket, or the caller may not list the directory of the prefix.
-    pub fn list_objects(&self, ListObjects { keys }: &ListObjects) -> Result<KeyPage<ObjectSummary>, MetadataError> {
+    pub fn list_objects(
+        &self,
+        ListObjects { keys }: &ListObjects,
+    ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
         Ok(listing::objects(self.view, &self.require_keys(keys)?, keys)?)
     }
 
@@ -109,7 +126,10 @@ impl Access<'_> {
     ///
     /// # Errors
     /// Those of [`Access::list_objects`].
-    pub fn list_versions(&self, request: &ListVersions) -> Result<KeyPage<ObjectSummary>, MetadataError> {
+    pub fn list_versions(
+        &self,
+        request: &ListVersions,
+    ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
         listing::versions(self.view, &self.require_keys(&request.keys)?, request)
     }
 
@@ -117,7 +137,10 @@ impl Access<'_> {
     ///
     /// # Errors
     /// Those of [`Access::list_objects`].
-    pub fn list_multiparts(&self, request: &ListMultiparts) -> Result<KeyPage<MultipartInfo>, MetadataError> {
+    pub fn list_multiparts(
+        &self,
+        request: &ListMultiparts,
+    ) -> Result<KeyPage<MultipartInfo>, MetadataError> {
         Ok(listing::multiparts(self.view, &self.require_keys(&request.keys)?, request)?)
     }
 
@@ -125,15 +148,20 @@ impl Access<'_> {
     ///
     /// # Errors
     /// The caller may not write its key, or there is no such upload.
-    pub fn list_parts(&self, ListParts { upload, parts }: &ListParts) -> Result<PartPage, MetadataError> {
+    pub fn list_parts(
+        &self,
+        ListParts { upload, parts }: &ListParts,
+    ) -> Result<PartPage, MetadataError> {
         self.require_object(&upload.key, Right::Write)?;
         let key = String::from_utf8_lossy(&upload.key.text()).into_owned();
-        let info = listing::describe_multipart(key, upload.id, multipart::existing(self.view, upload)?);
+        let info =
+            listing::describe_multipart(key, upload.id, multipart::existing(self.view, upload)?);
 
         // Read one extra row to find out whether more parts follow.
         let limit = usize::from(parts.limit).min(LIST_PAGE_MAX);
-        let rows =
-            PARTS.range((upload.id, u32::from(parts.after) + 1)..=(upload.id, u32::MAX)).rows(self.view, limit + 1)?;
+        let rows = PARTS
+            .range((upload.id, u32::from(parts.after) + 1)..=(upload.id, u32::MAX))
+            .rows(self.view, limit + 1)?;
 
         let mut parts = Vec::new();
         for &((_, number), id) in rows.iter().take(limit) {

@@ -2,7 +2,9 @@
 //!
 //! Clients address them by id, or by a path through [`SNAPSHOTS_DIRECTORY`].
 //!
-//! Rights come from the current grants: those on and above the snapshot's root, and those on the file's ancestors that were marked in the snapshot. So a user who loses a grant also loses access to the snapshots.
+//! Rights come from the current grants: those on and above the snapshot's root, and those on the
+//! file's ancestors that were marked in the snapshot. So a user who loses a grant also loses access
+//! to the snapshots.
 
 use super::query::NOT_FOUND;
 use super::{Access, Permit, directory_of};
@@ -31,7 +33,8 @@ pub(super) struct SnapshotPath<'p> {
     text: &'p [u8],
     /// The snapshot that contains `directory`.
     ///
-    /// The number [`CommitNumber::NOW`] stands for the snapshots directory itself. `rest` then begins with a snapshot's name.
+    /// The number [`CommitNumber::NOW`] stands for the snapshots directory itself. `rest` then
+    /// begins with a snapshot's name.
     snapshot: Snapshot,
     /// The directory in which `rest` starts.
     directory: InodeId,
@@ -74,7 +77,8 @@ impl PageBuilder {
         let Ok(file_name) = FileName::new(name.without_slash()) else {
             // The snapshot's prefix makes the name too long. Report it on a page of its own.
             self.page.more = true;
-            *self.page.passed = self.page.entries.is_empty().then(|| PassedName::TooLong(name.clone()));
+            *self.page.passed =
+                self.page.entries.is_empty().then(|| PassedName::TooLong(name.clone()));
             return false;
         };
 
@@ -127,8 +131,13 @@ impl Access<'_> {
     /// # Errors
     /// The directory is gone, or the caller may not list it and has no grant below it.
     pub fn list_in_snapshot(&self, request: &ListInSnapshot) -> Result<EntryPage, MetadataError> {
-        let (directory, _) = self.read_if_visible(request.directory)?.ok_or(Refusal::DirectoryGone)?;
-        self.list_level_in_snapshots(&path_below(&directory, b"")?, request.after.as_ref(), request.limit)
+        let (directory, _) =
+            self.read_if_visible(request.directory)?.ok_or(Refusal::DirectoryGone)?;
+        self.list_level_in_snapshots(
+            &path_below(&directory, b"")?,
+            request.after.as_ref(),
+            request.limit,
+        )
     }
 
     /// Reads an inode in a snapshot, together with the caller's rights on it.
@@ -149,7 +158,8 @@ impl Access<'_> {
         };
         let Some(root) = root else { return Ok(None) };
 
-        // A snapshot's view includes the directories above its root, but they are not part of the snapshot.
+        // A snapshot's view includes the directories above its root, but they are not part of the
+        // snapshot.
         let snapshot = Snapshot { root, number };
         let is_above_root = id != root && PastView::new(self.view, snapshot).leads_to_root(id)?;
         let Some(file) = PastFile::read(self.view, snapshot, id)? else { return Ok(None) };
@@ -164,7 +174,8 @@ impl Access<'_> {
 
     /// Parses a path below `start` that leads into a snapshots directory.
     ///
-    /// Returns `None` for any other path, or if the caller cannot see those snapshots. In a prefix, a slash must follow the name of the snapshots directory.
+    /// Returns `None` for any other path, or if the caller cannot see those snapshots. In a prefix,
+    /// a slash must follow the name of the snapshots directory.
     pub(super) fn snapshot_path<'p>(
         &self,
         start: InodeId,
@@ -189,7 +200,13 @@ impl Access<'_> {
                     return Ok(None);
                 }
                 let snapshot = Snapshot { root, number: CommitNumber::NOW };
-                return Ok(Some(SnapshotPath { start, text, snapshot, directory: root, rest: &text[end..] }));
+                return Ok(Some(SnapshotPath {
+                    start,
+                    text,
+                    snapshot,
+                    directory: root,
+                    rest: &text[end..],
+                }));
             }
         }
         Ok(None)
@@ -202,15 +219,25 @@ impl Access<'_> {
         name: &FileName,
     ) -> Result<FoundEntry, MetadataError> {
         if !self.knows_snapshots {
-            return Ok(FoundEntry { rights: self.requester.in_directory(self.view, path.directory)?, ..NOT_FOUND });
+            return Ok(FoundEntry {
+                rights: self.requester.in_directory(self.view, path.directory)?,
+                ..NOT_FOUND
+            });
         }
 
         let location = if path.rest.is_empty() {
-            Some(SnapshotLocation { snapshot: path.snapshot, directory: path.directory, outer: b"", inner: b"" })
+            Some(SnapshotLocation {
+                snapshot: path.snapshot,
+                directory: path.directory,
+                outer: b"",
+                inner: b"",
+            })
         } else {
             self.resolve_snapshot(path)?
         };
-        let Some(SnapshotLocation { snapshot, directory, inner, .. }) = location else { return Ok(NOT_FOUND) };
+        let Some(SnapshotLocation { snapshot, directory, inner, .. }) = location else {
+            return Ok(NOT_FOUND);
+        };
         let view = PastView::new(self.view, snapshot);
         let rights = self.rights_in_snapshot(&view, directory, inner)?;
 
@@ -228,17 +255,25 @@ impl Access<'_> {
             return Err(self.deny(path.start, path.text, Right::Read));
         }
         match id {
-            Some(id) => self.snapshot_entry(PastFile::referred(&view, snapshot, id)?, name.clone(), rights),
+            Some(id) => {
+                self.snapshot_entry(PastFile::referred(&view, snapshot, id)?, name.clone(), rights)
+            }
             None => Ok(FoundEntry { rights, ..NOT_FOUND }),
         }
     }
 
     /// Builds the reply for a file or directory that was found in a snapshot.
-    fn snapshot_entry(&self, file: PastFile, name: FileName, rights: Rights) -> Result<FoundEntry, MetadataError> {
+    fn snapshot_entry(
+        &self,
+        file: PastFile,
+        name: FileName,
+        rights: Rights,
+    ) -> Result<FoundEntry, MetadataError> {
         let Snapshot { root, number } = file.snapshot;
         let mut entry = file.entry(name);
 
-        // The snapshots directory has its root's owner and permissions, but its own entry counts and times.
+        // The snapshots directory has its root's owner and permissions, but its own entry counts
+        // and times.
         if let (CommitNumber::NOW, ListEntry::Directory(directory)) = (number, &mut entry) {
             let record = ROOTS.referred(self.view, root)?;
             directory.entries = record.snapshots.len() as u64;
@@ -272,7 +307,8 @@ impl Access<'_> {
         let directory = path::directory_at(&view, location.directory, inner_path)?;
         let rights = self.rights_in_snapshot(&view, location.directory, inner_path)?;
 
-        // As in the live tree, a caller who may not list still sees the directories that lead to its grants.
+        // As in the live tree, a caller who may not list still sees the directories that lead to
+        // its grants.
         if !rights.has(Right::List) {
             let deny = || self.deny(path.start, parent_path, Right::List);
             let Some(directory) = directory else { return Err(deny()) };
@@ -295,7 +331,8 @@ impl Access<'_> {
             return Ok(listing.page);
         }
 
-        // Start after the cursor, or else at the prefix. A cursor beyond this directory leaves nothing to list.
+        // Start after the cursor, or else at the prefix. A cursor beyond this directory leaves
+        // nothing to list.
         let start = match after.filter(|after| after[..] >= *path.text) {
             Some(after) => after.strip_prefix(parent_path).map(|rest| Bound::Excluded(rest.into())),
             None => Some(Bound::Included(path.text[parent_path.len()..].into())),
@@ -332,7 +369,9 @@ impl Access<'_> {
 
         let mut listing = PageBuilder::new(limit);
         for (name, snapshot) in self.snapshot_directories(path)? {
-            if path.selects(&name, after) && !listing.add(self.past_file(snapshot, root)?, &name, rights) {
+            if path.selects(&name, after)
+                && !listing.add(self.past_file(snapshot, root)?, &name, rights)
+            {
                 break;
             }
         }
@@ -349,9 +388,13 @@ impl Access<'_> {
     ) -> Result<EntryPage, MetadataError> {
         let mut listing = PageBuilder::new(request.limit);
         for (root_path, snapshot @ Snapshot { root, .. }) in self.snapshot_directories(path)? {
-            // Make the prefix and the cursor relative to the snapshot's root. Skip the snapshot if it does not match the prefix, or the cursor is past it.
-            let prefix =
-                if root_path.starts_with(path.text) { Some(&b""[..]) } else { path.text.strip_prefix(&root_path[..]) };
+            // Make the prefix and the cursor relative to the snapshot's root. Skip the snapshot if
+            // it does not match the prefix, or the cursor is past it.
+            let prefix = if root_path.starts_with(path.text) {
+                Some(&b""[..])
+            } else {
+                path.text.strip_prefix(&root_path[..])
+            };
             let Some(prefix) = prefix else { continue };
             let after = match request.after.as_deref() {
                 Some(after) if *after >= root_path[..] => {
@@ -379,7 +422,8 @@ impl Access<'_> {
                     listing.skip_absent(name)
                 } else {
                     let file = PastFile::referred(&view, snapshot, id)?;
-                    let is_implicit_directory = file.record.directory().is_some_and(|state| !state.is_kept);
+                    let is_implicit_directory =
+                        file.record.directory().is_some_and(|state| !state.is_kept);
                     if is_implicit_directory {
                         continue;
                     }
@@ -396,7 +440,10 @@ impl Access<'_> {
     /// Returns the snapshots that a prefix can lead into, sorted by path.
     ///
     /// Each path is spelled as in the request, and ends with a slash.
-    fn snapshot_directories(&self, path: &SnapshotPath<'_>) -> Result<Vec<(NameBytes, Snapshot)>, StateError> {
+    fn snapshot_directories(
+        &self,
+        path: &SnapshotPath<'_>,
+    ) -> Result<Vec<(NameBytes, Snapshot)>, StateError> {
         if path.rest.contains(&b'/') {
             // The prefix contains a complete snapshot name.
             let Some(location) = self.resolve_snapshot(path)? else { return Ok(Vec::new()) };
@@ -411,14 +458,20 @@ impl Access<'_> {
 
         let mut snapshots = Vec::new();
         for ((_, name), number) in rows {
-            snapshots.push((NameBytes::concat(&[parent_path, name.as_bytes(), b"/"]), Snapshot { root, number }));
+            snapshots.push((
+                NameBytes::concat(&[parent_path, name.as_bytes(), b"/"]),
+                Snapshot { root, number },
+            ));
         }
         snapshots.sort();
         Ok(snapshots)
     }
 
     /// Finds the snapshot that a path leads into, or returns `None` if it does not exist.
-    fn resolve_snapshot<'p>(&self, path: &SnapshotPath<'p>) -> Result<Option<SnapshotLocation<'p>>, StateError> {
+    fn resolve_snapshot<'p>(
+        &self,
+        path: &SnapshotPath<'p>,
+    ) -> Result<Option<SnapshotLocation<'p>>, StateError> {
         let mut snapshot = path.snapshot;
         let mut inner = path.rest;
 
@@ -426,7 +479,9 @@ impl Access<'_> {
         if snapshot.number == CommitNumber::NOW {
             let name = inner.split(|byte| *byte == b'/').next().unwrap_or_default();
             let Ok(name) = str::from_utf8(name) else { return Ok(None) };
-            let Some(info) = catalog::find(self.view, snapshot.root, name)? else { return Ok(None) };
+            let Some(info) = catalog::find(self.view, snapshot.root, name)? else {
+                return Ok(None);
+            };
             snapshot.number = info.number;
             inner = inner.get(name.len() + 1..).unwrap_or_default();
         }
@@ -436,7 +491,12 @@ impl Access<'_> {
     }
 
     /// Like [`Access::rights_at`] in a snapshot, which allows at most `list` and `read`.
-    fn rights_in_snapshot(&self, view: &PastView<'_>, start: InodeId, path: &[u8]) -> Result<Rights, MetadataError> {
+    fn rights_in_snapshot(
+        &self,
+        view: &PastView<'_>,
+        start: InodeId,
+        path: &[u8],
+    ) -> Result<Rights, MetadataError> {
         let access = Access::with(view, self.requester.clone());
         Ok(access.rights_at(start, path)? & (Right::List | Right::Read))
     }

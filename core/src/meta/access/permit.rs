@@ -6,7 +6,8 @@ use crate::time::FileTime;
 
 /// What a caller may do with one file or directory.
 ///
-/// Any right reveals the size, times and mode. Extended attributes need `read` or `list`. A request by id reveals the name only with `list`; otherwise a caller could list files by trying ids.
+/// Any right reveals the size, times and mode. Extended attributes need `read` or `list`. A request
+/// by id reveals the name only with `list`; otherwise a caller could list files by trying ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Permit {
     /// The caller's rights on the file or directory.

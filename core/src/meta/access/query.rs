@@ -15,11 +15,14 @@ use crate::meta::replica::copy_count;
 use crate::meta::state::BLOBS;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::{attribute, path, replication};
-use crate::model::{Event, FileInfo, FilePath, FileTarget, ListEntry, NodeMode, Replication, Right, Rights};
+use crate::model::{
+    Event, FileInfo, FilePath, FileTarget, ListEntry, NodeMode, Replication, Right, Rights,
+};
 use crate::refusal::Refusal;
 use crate::repair::DegradedBlobs;
 use crate::wire::metadata::{
-    CountCopies, CountedCopies, DegradedFiles, ExtentList, FoundEntry, GroupLocations, ListExtents, LocateGroups,
+    CountCopies, CountedCopies, DegradedFiles, ExtentList, FoundEntry, GroupLocations, ListExtents,
+    LocateGroups,
 };
 use std::collections::BTreeMap;
 
@@ -58,7 +61,8 @@ impl Access<'_> {
         // Report no rights for an expired inode, as if it had never existed.
         let is_known = entry.is_some() || matches!(target, FileTarget::Path(_));
         let rights = if is_known { permit.rights } else { Rights::NONE };
-        let WriteRestrictions { is_sealed, is_read_only } = self.write_restrictions(target, rights)?;
+        let WriteRestrictions { is_sealed, is_read_only } =
+            self.write_restrictions(target, rights)?;
         let rights = if is_read_only { rights.without(Right::Write.into()) } else { rights };
         Ok(FoundEntry { entry, rights, is_sealed, is_read_only: is_read_only.into() })
     }
@@ -66,7 +70,11 @@ impl Access<'_> {
     /// Returns the restrictions on writing to `target`, which need not exist.
     ///
     /// A mount buffers writes, so it must know in advance that they would be refused.
-    fn write_restrictions(&self, target: &FileTarget, rights: Rights) -> Result<WriteRestrictions, StateError> {
+    fn write_restrictions(
+        &self,
+        target: &FileTarget,
+        rights: Rights,
+    ) -> Result<WriteRestrictions, StateError> {
         // Skip the lookups in a cluster without versioned buckets and mirrors.
         let counters = query::counters(self.view)?;
         let may_be_sealed = counters.versioned_buckets > 0 && !rights.is_empty();
@@ -76,32 +84,41 @@ impl Access<'_> {
         }
 
         let id = match target {
-            FileTarget::Path(path) => match path::directory_at(self.view, path.start, &path.name.prefix())? {
-                Some(directory) => directory,
-                None => path::last_directory(self.view, path)?,
-            },
+            FileTarget::Path(path) => {
+                match path::directory_at(self.view, path.start, &path.name.prefix())? {
+                    Some(directory) => directory,
+                    None => path::last_directory(self.view, path)?,
+                }
+            }
             FileTarget::Inode(id) => *id,
             FileTarget::Revision(revision) => revision.inode,
         };
-        let Some(record) = inodes::get(self.view, id)? else { return Ok(WriteRestrictions::default()) };
+        let Some(record) = inodes::get(self.view, id)? else {
+            return Ok(WriteRestrictions::default());
+        };
 
         let marks = mark::of_inode(self.view, id, &record)?;
         Ok(WriteRestrictions {
             is_sealed: may_be_sealed && bucket::versioned_among(self.view, &marks)?.is_some(),
-            is_read_only: may_be_read_only && record.links() > 0 && fence::has_read_only(self.view, &marks)?,
+            is_read_only: may_be_read_only
+                && record.links() > 0
+                && fence::has_read_only(self.view, &marks)?,
         })
     }
 
     /// Like [`Access::find_entry`] for a name in a snapshot. Returns `None` for any other target.
     fn find_in_snapshot(&self, target: &FileTarget) -> Result<Option<FoundEntry>, MetadataError> {
         let FileTarget::Path(FilePath { start, name, .. }) = target else { return Ok(None) };
-        let Some(path) = self.snapshot_path(*start, name.as_bytes(), false)? else { return Ok(None) };
+        let Some(path) = self.snapshot_path(*start, name.as_bytes(), false)? else {
+            return Ok(None);
+        };
         self.find_in_snapshots(&path, name).map(Some)
     }
 
     /// Checks that the caller may see a file or directory.
     ///
-    /// The caller needs any right on the target, or a grant below it. A hidden path is refused, and a hidden id returns `None`.
+    /// The caller needs any right on the target, or a grant below it. A hidden path is refused, and
+    /// a hidden id returns `None`.
     pub(super) fn look_at(&self, target: &FileTarget) -> Result<Option<Permit>, MetadataError> {
         let permit = self.permit(target)?;
         if !permit.rights.is_empty() || self.is_on_the_way(target)? {
@@ -136,34 +153,50 @@ impl Access<'_> {
     ///
     /// # Errors
     /// Those of [`Access::find_entry`].
-    pub fn open_entry(&self, target: &FileTarget) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
+    pub fn open_entry(
+        &self,
+        target: &FileTarget,
+    ) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
         self.with_locations(self.find_entry(target)?)
     }
 
     /// Adds the chunk locations to a reply about a readable file that fits in one group.
-    pub(super) fn with_locations(&self, reply: FoundEntry) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
+    pub(super) fn with_locations(
+        &self,
+        reply: FoundEntry,
+    ) -> Result<(FoundEntry, Vec<GroupLocations>), MetadataError> {
         let groups = match &reply.entry {
-            Some(ListEntry::File(info)) if reply.rights.has(Right::Read) => self.locate_single_group(info)?,
+            Some(ListEntry::File(info)) if reply.rights.has(Right::Read) => {
+                self.locate_single_group(info)?
+            }
             _ => Vec::new(),
         };
         Ok((reply, groups))
     }
 
     /// Locates a file's chunks if they fit in one group. Does not check rights.
-    pub(super) fn locate_single_group(&self, file: &FileInfo) -> Result<Vec<GroupLocations>, MetadataError> {
+    pub(super) fn locate_single_group(
+        &self,
+        file: &FileInfo,
+    ) -> Result<Vec<GroupLocations>, MetadataError> {
         let Some(blob) = file.blob else { return Ok(Vec::new()) };
         if file.chunk_size.chunk_count(file.size) > CHUNKS_PER_GROUP.into() {
             return Ok(Vec::new());
         }
 
         let request = LocateGroups { inode: file.inode, blob, first: GroupIndex(0), limit: 1 };
-        if file.inode.is_in_snapshots() { self.locate_kept(&request) } else { content::locate(self.view, &request) }
+        if file.inode.is_in_snapshots() {
+            self.locate_kept(&request)
+        } else {
+            content::locate(self.view, &request)
+        }
     }
 
     /// Returns the replication factor of a file, or of new files below a directory.
     ///
     /// # Errors
-    /// Those of [`Access::find_entry`], and [`Refusal::NotFound`] if there is no such file or directory.
+    /// Those of [`Access::find_entry`], and [`Refusal::NotFound`] if there is no such file or
+    /// directory.
     pub fn show_replication(&self, target: &FileTarget) -> Result<Replication, MetadataError> {
         self.look_at(target)?.ok_or(Refusal::NotFound)?;
         replication::show_replication(self.view, target)
@@ -184,9 +217,17 @@ impl Access<'_> {
     /// The caller may not read the file, or none of its readable versions uses the blob.
     pub fn locate(&self, request: &LocateGroups) -> Result<Vec<GroupLocations>, MetadataError> {
         if request.inode.is_in_snapshots() {
-            let can_read =
-                past_file::can_read_blob(self.view, &self.requester, request.inode.original(), request.blob)?;
-            return if can_read { self.locate_kept(request) } else { Err(Refusal::NotFound.into()) };
+            let can_read = past_file::can_read_blob(
+                self.view,
+                &self.requester,
+                request.inode.original(),
+                request.blob,
+            )?;
+            return if can_read {
+                self.locate_kept(request)
+            } else {
+                Err(Refusal::NotFound.into())
+            };
         }
 
         if !self.requester.is_privileged {
@@ -219,14 +260,22 @@ impl Access<'_> {
     ///
     /// # Errors
     /// [`Refusal::NotObserver`].
-    pub fn events(&self, first: u64, level: FormatLevel) -> Result<Vec<(u64, Event)>, MetadataError> {
+    pub fn events(
+        &self,
+        first: u64,
+        level: FormatLevel,
+    ) -> Result<Vec<(u64, Event)>, MetadataError> {
         self.require_observer()?;
 
         let mut events = event::events(self.view, first, level)?;
         for place in events.iter_mut().filter_map(|(_, event)| event.decision.place_mut()) {
-            // Show the name only if the caller may list both the recorded path and the inode's current location. The inode may have moved, and another may have taken its name.
-            let rights_at_path = self.rights_at(InodeId::ROOT, place.name.as_deref().unwrap_or_default())?;
-            if !rights_at_path.has(Right::List) || !self.permit(&FileTarget::Inode(place.inode))?.shows_name {
+            // Show the name only if the caller may list both the recorded path and the inode's
+            // current location. The inode may have moved, and another may have taken its name.
+            let rights_at_path =
+                self.rights_at(InodeId::ROOT, place.name.as_deref().unwrap_or_default())?;
+            if !rights_at_path.has(Right::List)
+                || !self.permit(&FileTarget::Inode(place.inode))?.shows_name
+            {
                 place.name = None;
             }
         }

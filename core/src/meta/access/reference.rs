@@ -12,8 +12,8 @@ use crate::meta::table::{MetadataError, StateError};
 use crate::model::{BlobReference, ReferenceId, Right, SetReferenceCopies};
 use crate::refusal::Refusal;
 use crate::wire::metadata::{
-    FindReferences, GroupLocations, KeptBlobs, ListKeptBlobs, ListReferences, LocateOpenBlob, ReferenceCursor,
-    ReferenceNames, ReferencePage,
+    FindReferences, GroupLocations, KeptBlobs, ListKeptBlobs, ListReferences, LocateOpenBlob,
+    ReferenceCursor, ReferenceNames, ReferencePage,
 };
 
 impl Access<'_> {
@@ -21,7 +21,10 @@ impl Access<'_> {
     ///
     /// # Errors
     /// Those of [`Access::list`].
-    pub fn list_references(&self, request: &ListReferences) -> Result<ReferencePage, MetadataError> {
+    pub fn list_references(
+        &self,
+        request: &ListReferences,
+    ) -> Result<ReferencePage, MetadataError> {
         let ListReferences { kind, names: ReferenceNames { prefix, is_whole }, after } = request;
 
         // Find the first subtree that the caller may list and that the cursor has not passed.
@@ -56,9 +59,17 @@ impl Access<'_> {
     ///
     /// # Errors
     /// [`Refusal::UploadGone`] unless the upload is open, and the caller may read it.
-    pub fn locate_open_blob(&self, request: &LocateOpenBlob) -> Result<Vec<GroupLocations>, MetadataError> {
-        match self.require_reference(ReferenceId::Upload(request.blob), Right::Read).map(|reference| reference.record) {
-            Ok(ReferenceRecord::Upload(_, record)) => Ok(locations::of_open(self.view, request, &record)?),
+    pub fn locate_open_blob(
+        &self,
+        request: &LocateOpenBlob,
+    ) -> Result<Vec<GroupLocations>, MetadataError> {
+        match self
+            .require_reference(ReferenceId::Upload(request.blob), Right::Read)
+            .map(|reference| reference.record)
+        {
+            Ok(ReferenceRecord::Upload(_, record)) => {
+                Ok(locations::of_open(self.view, request, &record)?)
+            }
             Ok(_) | Err(MetadataError::Refused(_)) => Err(Refusal::UploadGone.into()),
             Err(error) => Err(error),
         }
@@ -68,7 +79,10 @@ impl Access<'_> {
     ///
     /// # Errors
     /// [`Refusal::NotObserver`].
-    pub fn find_references(&self, request: &FindReferences) -> Result<Vec<BlobReference>, MetadataError> {
+    pub fn find_references(
+        &self,
+        request: &FindReferences,
+    ) -> Result<Vec<BlobReference>, MetadataError> {
         self.require_observer()?;
         let Some(record) = BLOBS.get(self.view, request.blob)? else { return Ok(Vec::new()) };
 
@@ -95,8 +109,13 @@ impl Access<'_> {
     }
 
     /// Reads a reference, and checks that the caller has `right` on it.
-    fn require_reference(&self, id: ReferenceId, right: Right) -> Result<FoundReference, MetadataError> {
-        let reference = FoundReference::read(self.view, &self.grace()?, id)?.ok_or(Refusal::NotFound)?;
+    fn require_reference(
+        &self,
+        id: ReferenceId,
+        right: Right,
+    ) -> Result<FoundReference, MetadataError> {
+        let reference =
+            FoundReference::read(self.view, &self.grace()?, id)?.ok_or(Refusal::NotFound)?;
 
         if let Some(target) = reference.record.target() {
             self.require(&target, right)?;

@@ -1,9 +1,11 @@
 //! Keeps users from gaining rights on a name that others use.
 //!
-//! This could happen by creating a bucket with that name, or through a grant above a new user's home.
+//! This could happen by creating a bucket with that name, or through a grant above a new user's
+//! home.
 //!
-//! `apply` makes these checks with [`Behaviour::ReservedNames`](crate::format::Behaviour). The leader makes them before it
-//! proposes the command, so that they also hold in a cluster whose upgrade is not finalized.
+//! `apply` makes these checks with [`Behaviour::ReservedNames`](crate::format::Behaviour). The
+//! leader makes them before it proposes the command, so that they also hold in a cluster whose
+//! upgrade is not finalized.
 
 use super::Access;
 use crate::id::InodeId;
@@ -19,8 +21,13 @@ use crate::refusal::Refusal;
 use crate::wire::metadata::Once;
 
 /// Refuses a new bucket whose name is reserved. Not called for administrators.
-pub(super) fn check_bucket(view: &dyn StateReader, create: &CreateBucket, user: &str) -> Result<(), MetadataError> {
-    let is_new = !create.adopts && matches!(path::look(view, &create.name.directory().into())?, NameLookup::Free(_));
+pub(super) fn check_bucket(
+    view: &dyn StateReader,
+    create: &CreateBucket,
+    user: &str,
+) -> Result<(), MetadataError> {
+    let is_new = !create.adopts
+        && matches!(path::look(view, &create.name.directory().into())?, NameLookup::Free(_));
     if is_new && !former_name::is_free_for(view, &create.name, user)? {
         return Err(BucketRefusal::NameReserved.into());
     }
@@ -30,17 +37,21 @@ pub(super) fn check_bucket(view: &dyn StateReader, create: &CreateBucket, user: 
 /// Refuses a new user if someone else has a grant on or above its home directory.
 ///
 /// Grants on the root do not count: they are meant to cover everything, for example for backups.
-pub(super) fn check_home(view: &dyn StateReader, AddUser { name, home }: &AddUser) -> Result<(), MetadataError> {
+pub(super) fn check_home(
+    view: &dyn StateReader,
+    AddUser { name, home }: &AddUser,
+) -> Result<(), MetadataError> {
     let Some(home) = home else { return Ok(()) };
     let path = home.directory.clone().into();
     let deepest_directory = match path::look(view, &path)? {
         NameLookup::Found(_, EntryTarget::Directory(id)) => id,
-        NameLookup::Found(_, EntryTarget::File(_)) | NameLookup::Free(_) | NameLookup::BelowFile => {
-            path::last_directory(view, &path)?
-        }
+        NameLookup::Found(_, EntryTarget::File(_))
+        | NameLookup::Free(_)
+        | NameLookup::BelowFile => path::last_directory(view, &path)?,
     };
 
-    for id in mark::above(view, deepest_directory)?.0.into_iter().filter(|id| *id != InodeId::ROOT) {
+    for id in mark::above(view, deepest_directory)?.0.into_iter().filter(|id| *id != InodeId::ROOT)
+    {
         for principal in grants::on(view, id)?.0.into_keys() {
             if is_foreign(view, id, &principal, name)? {
                 let directory = description::whole_name_of(view, id, &inodes::referred(view, id)?)?;
@@ -53,11 +64,21 @@ pub(super) fn check_home(view: &dyn StateReader, AddUser { name, home }: &AddUse
 
 /// Returns true if the grant to `holder` would expose the home of `user` to others.
 ///
-/// That is a grant to another user who was not removed, or a group's grant that no administrator made.
-fn is_foreign(view: &dyn StateReader, directory: InodeId, holder: &Principal, user: &str) -> Result<bool, StateError> {
+/// That is a grant to another user who was not removed, or a group's grant that no administrator
+/// made.
+fn is_foreign(
+    view: &dyn StateReader,
+    directory: InodeId,
+    holder: &Principal,
+    user: &str,
+) -> Result<bool, StateError> {
     Ok(match holder {
-        Principal::User(other) => other != user && !revocation::is_revoked(view, &Revoked::User(other.clone()))?,
-        Principal::Group(_) => !GRANTED_TO.referred(view, (holder.clone(), directory))?.author.is_empty(),
+        Principal::User(other) => {
+            other != user && !revocation::is_revoked(view, &Revoked::User(other.clone()))?
+        }
+        Principal::Group(_) => {
+            !GRANTED_TO.referred(view, (holder.clone(), directory))?.author.is_empty()
+        }
     })
 }
 
@@ -66,7 +87,10 @@ impl Access<'_> {
     ///
     /// # Errors
     /// The caller may not create a bucket, or [`BucketRefusal::NameReserved`].
-    pub fn check_bucket_name(&self, Once { key, request }: &Once<CreateBucket>) -> Result<(), MetadataError> {
+    pub fn check_bucket_name(
+        &self,
+        Once { key, request }: &Once<CreateBucket>,
+    ) -> Result<(), MetadataError> {
         if self.requester.is_privileged || request::was_executed(self.view, *key)? {
             return Ok(());
         }
@@ -77,12 +101,17 @@ impl Access<'_> {
 
     /// Checks that a new user's home directory is not shared with others.
     ///
-    /// Skips the check if the user exists: the command then refuses the request, or recognises a retry.
+    /// Skips the check if the user exists: the command then refuses the request, or recognises a
+    /// retry.
     ///
     /// # Errors
     /// The caller is not an administrator, or [`Refusal::HomeShared`].
     pub fn check_home(&self, add: &AddUser) -> Result<(), MetadataError> {
         self.require_admin()?;
-        if USERS.contains(self.view, add.name.clone())? { Ok(()) } else { check_home(self.view, add) }
+        if USERS.contains(self.view, add.name.clone())? {
+            Ok(())
+        } else {
+            check_home(self.view, add)
+        }
     }
 }

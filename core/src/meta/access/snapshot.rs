@@ -8,23 +8,33 @@ use crate::meta::snapshot::{catalog, diff, root};
 use crate::meta::state::{PAST_BYTES, ROOTS, SNAPSHOTS};
 use crate::meta::table::{MetadataError, PageBudget};
 use crate::model::{
-    ChangeSnapshot, FileTarget, Right, SNAPSHOTTERS, SnapshotAction, SnapshotAuthor, SnapshotInfo, SnapshotRefusal,
+    ChangeSnapshot, FileTarget, Right, SNAPSHOTTERS, SnapshotAction, SnapshotAuthor, SnapshotInfo,
+    SnapshotRefusal,
 };
 use crate::refusal::Refusal;
-use crate::wire::metadata::{DiffPage, DiffSnapshots, ListRoots, ListSnapshots, RootInfo, RootPage};
+use crate::wire::metadata::{
+    DiffPage, DiffSnapshots, ListRoots, ListSnapshots, RootInfo, RootPage,
+};
 
 impl Access<'_> {
     /// Requires `manage` on the directory, and membership in the snapshotters group.
-    pub(in crate::meta) fn may_take_snapshots(&self, directory: &FileTarget) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_take_snapshots(
+        &self,
+        directory: &FileTarget,
+    ) -> Result<Permit, MetadataError> {
         let permit = self.require(directory, Right::Manage)?;
-        let is_snapshotter = self.requester.is_privileged || self.requester.groups.contains(SNAPSHOTTERS);
+        let is_snapshotter =
+            self.requester.is_privileged || self.requester.groups.contains(SNAPSHOTTERS);
         if is_snapshotter { Ok(permit) } else { Err(SnapshotRefusal::NotSnapshotter.into()) }
     }
 
     /// Checks that the caller may delete, hold or release a snapshot.
     ///
     /// The command itself checks that a user deletes only its own snapshots.
-    pub(in crate::meta) fn may_change_snapshot(&self, request: &ChangeSnapshot) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_change_snapshot(
+        &self,
+        request: &ChangeSnapshot,
+    ) -> Result<Permit, MetadataError> {
         if request.action == SnapshotAction::Delete && self.is_of_own_mirror(request)? {
             return self.require(&request.directory, Right::List);
         }
@@ -62,7 +72,8 @@ impl Access<'_> {
         while let Some((inode, record)) = rows.next(self.view)? {
             let may_list = self.requester.in_directory(self.view, inode)?.has(Right::List);
             let is_visible = may_list || ways.contains(inode);
-            let directory = if is_visible { Some(quota::directory_name(self.view, inode)?) } else { None };
+            let directory =
+                if is_visible { Some(quota::directory_name(self.view, inode)?) } else { None };
 
             // Hidden roots also use up the budget, which bounds the work for one page.
             if !budget.take(directory.as_ref().map_or(0, |name| name.len())) {
@@ -91,9 +102,14 @@ impl Access<'_> {
     ///
     /// # Errors
     /// The caller has no right on the directory, and none below it.
-    pub fn list_snapshots(&self, request: &ListSnapshots) -> Result<Vec<SnapshotInfo>, MetadataError> {
+    pub fn list_snapshots(
+        &self,
+        request: &ListSnapshots,
+    ) -> Result<Vec<SnapshotInfo>, MetadataError> {
         let permit = self.look_at(&request.directory)?.ok_or(Refusal::NotFound)?;
-        let record = ROOTS.get(self.view, root::directory(self.view, &request.directory)?)?.unwrap_or_default();
+        let record = ROOTS
+            .get(self.view, root::directory(self.view, &request.directory)?)?
+            .unwrap_or_default();
 
         let mut page = Vec::new();
         let mut budget = PageBudget::new(u32::MAX);
@@ -102,7 +118,11 @@ impl Access<'_> {
             if !budget.take(2 * info.name.len()) {
                 break;
             }
-            page.push(if permit.rights.has(Right::List) { info } else { SnapshotInfo { files: 0, bytes: 0, ..info } });
+            page.push(if permit.rights.has(Right::List) {
+                info
+            } else {
+                SnapshotInfo { files: 0, bytes: 0, ..info }
+            });
         }
         Ok(page)
     }

@@ -1,6 +1,7 @@
 //! Decides who may upload and commit.
 //!
-//! An upload belongs to the user who opened it. The check at its start only makes it fail early. The commit decides where the bytes go, so it is checked again.
+//! An upload belongs to the user who opened it. The check at its start only makes it fail early.
+//! The commit decides where the bytes go, so it is checked again.
 
 use super::{Access, Permit, directory_of};
 use crate::id::{BlobNumber, InodeId, Revision, UploadNonce};
@@ -16,7 +17,9 @@ use crate::meta::record::{BlobState, MarkedDirectories, UploadRecord};
 use crate::meta::state::{BLOBS, TRASH, UPLOADS};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{path, replication};
-use crate::model::{AbortUpload, CommitMode, CommitTarget, FileTarget, NewInode, RangeSource, Right, UploadTarget};
+use crate::model::{
+    AbortUpload, CommitMode, CommitTarget, FileTarget, NewInode, RangeSource, Right, UploadTarget,
+};
 use crate::name::FileName;
 use crate::quorum::WriteQuorum;
 use crate::range::FileSpan;
@@ -30,7 +33,10 @@ impl Access<'_> {
     ///
     /// # Errors
     /// Fails if the command would be refused in the current state.
-    pub fn creation_state(&self, request: &CreateBlob) -> Result<PlacementNeed<CreatedUpload>, MetadataError> {
+    pub fn creation_state(
+        &self,
+        request: &CreateBlob,
+    ) -> Result<PlacementNeed<CreatedUpload>, MetadataError> {
         self.may_open(request.nonce, &request.target, request.replication)?;
         upload::creation_state(self.view, request)
     }
@@ -39,19 +45,28 @@ impl Access<'_> {
     ///
     /// # Errors
     /// Fails if a commit to the target would fail now.
-    pub fn preparation_state(&self, request: &PrepareBlob) -> Result<(u8, WriteQuorum), MetadataError> {
+    pub fn preparation_state(
+        &self,
+        request: &PrepareBlob,
+    ) -> Result<(u8, WriteQuorum), MetadataError> {
         self.may_upload(&request.target, request.replication)?;
         small_file::preparation_state(self.view, request).map_err(|error| self.conceal_error(error))
     }
 
     /// Returns true if a small blob was prepared with the wrong replication for its target.
     ///
-    /// Returns false if the commit would be refused anyway, so that the caller learns nothing about a target on which it has no rights.
+    /// Returns false if the commit would be refused anyway, so that the caller learns nothing about
+    /// a target on which it has no rights.
     ///
     /// # Errors
     /// The state cannot be read.
-    pub fn needs_other_copies(&self, commit: &CheckedCommit, prepared_copies: u8) -> Result<bool, MetadataError> {
-        match self.may_commit(commit).and_then(|_| small_file::copies_of_target(self.view, commit)) {
+    pub fn needs_other_copies(
+        &self,
+        commit: &CheckedCommit,
+        prepared_copies: u8,
+    ) -> Result<bool, MetadataError> {
+        match self.may_commit(commit).and_then(|_| small_file::copies_of_target(self.view, commit))
+        {
             Ok(needed_copies) => Ok(needed_copies != prepared_copies),
             Err(MetadataError::Refused(_)) => Ok(false),
             Err(error) => Err(error),
@@ -62,7 +77,10 @@ impl Access<'_> {
     ///
     /// # Errors
     /// Fails if the command would be refused in the current state.
-    pub fn allocation_state(&self, request: &AllocateGroup) -> Result<PlacementNeed<Allocation>, MetadataError> {
+    pub fn allocation_state(
+        &self,
+        request: &AllocateGroup,
+    ) -> Result<PlacementNeed<Allocation>, MetadataError> {
         self.may_continue(request.nonce)?;
         allocation::allocation_state(self.view, request)
     }
@@ -73,7 +91,10 @@ impl Access<'_> {
     ///
     /// # Errors
     /// Fails if the command would be refused in the current state.
-    pub fn resumption_state(&self, request: &TakeOverUpload) -> Result<Option<FoundUpload>, MetadataError> {
+    pub fn resumption_state(
+        &self,
+        request: &TakeOverUpload,
+    ) -> Result<Option<FoundUpload>, MetadataError> {
         self.may_open(request.nonce, &request.target, request.replication)?;
         resume::resumption_state(self.view, &self.requester.user, request)
     }
@@ -100,7 +121,11 @@ impl Access<'_> {
     }
 
     /// Checks that the caller may upload to `target` with the replication factor `copies`.
-    fn may_upload(&self, target: &UploadTarget, copies: Option<u8>) -> Result<Permit, MetadataError> {
+    fn may_upload(
+        &self,
+        target: &UploadTarget,
+        copies: Option<u8>,
+    ) -> Result<Permit, MetadataError> {
         let require = |right| match target {
             UploadTarget::Inode(id) => self.require(&FileTarget::Inode(*id), right),
             UploadTarget::Nameless(directory) => self.require_in(*directory, right),
@@ -108,9 +133,9 @@ impl Access<'_> {
                 self.require_in_bucket(path.start, directory_of(path.name.as_bytes()), right)?;
                 self.require_above(path, right)
             }
-            UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
-                self.require_above(path, right)
-            }
+            UploadTarget::Create(path)
+            | UploadTarget::Replace(path)
+            | UploadTarget::Append(path) => self.require_above(path, right),
         };
 
         let permit = require(Right::Write)?;
@@ -127,26 +152,42 @@ impl Access<'_> {
     }
 
     /// Checks that the caller owns an upload, and may still write where it was opened.
-    pub(in crate::meta) fn may_continue(&self, nonce: UploadNonce) -> Result<Permit, MetadataError> {
-        let Some(UploadRecord { blob, name, marked, .. }) = self.own_upload(nonce)? else { return Ok(Permit::ALL) };
+    pub(in crate::meta) fn may_continue(
+        &self,
+        nonce: UploadNonce,
+    ) -> Result<Permit, MetadataError> {
+        let Some(UploadRecord { blob, name, marked, .. }) = self.own_upload(nonce)? else {
+            return Ok(Permit::ALL);
+        };
 
-        // Check by path too: the grant may be on a directory that was marked after the upload was opened.
+        // Check by path too: the grant may be on a directory that was marked after the upload was
+        // opened.
         if self.requester.below(self.view, &marked)?.has(Right::Write)
             || self.rights_at(InodeId::ROOT, name.as_bytes())?.has(Right::Write)
         {
             return Ok(Permit::ALL);
         }
 
-        // Keep the path out of the error. A caller who uploads to an inode id may not be allowed to see it.
+        // Keep the path out of the error. A caller who uploads to an inode id may not be allowed to
+        // see it.
         Err(self.requester.lacks(Right::Write, (&FileName::of_upload(blob)).into()).into())
     }
 
     /// Checks that the caller owns an upload, or manages the directory where it was opened.
     ///
     /// A caller who cannot list that directory gets [`Refusal::UploadGone`].
-    pub(in crate::meta) fn may_abort(&self, request: &AbortUpload) -> Result<Permit, MetadataError> {
-        let Some(BlobState::Open(open)) = BLOBS.get(self.view, request.blob)?.map(|blob| blob.state) else {
-            return if self.requester.is_privileged { Ok(Permit::ALL) } else { Err(Refusal::UploadGone.into()) };
+    pub(in crate::meta) fn may_abort(
+        &self,
+        request: &AbortUpload,
+    ) -> Result<Permit, MetadataError> {
+        let Some(BlobState::Open(open)) =
+            BLOBS.get(self.view, request.blob)?.map(|blob| blob.state)
+        else {
+            return if self.requester.is_privileged {
+                Ok(Permit::ALL)
+            } else {
+                Err(Refusal::UploadGone.into())
+            };
         };
 
         let UploadRecord { user, name, marked, .. } = UPLOADS.referred(self.view, open.nonce)?;
@@ -162,7 +203,8 @@ impl Access<'_> {
 
     /// Returns the caller's upload with this nonce, and fails if it is another user's.
     ///
-    /// Returns `None` if there is no such upload, or if the caller is an administrator and needs no check.
+    /// Returns `None` if there is no such upload, or if the caller is an administrator and needs no
+    /// check.
     fn own_upload(&self, nonce: UploadNonce) -> Result<Option<UploadRecord>, MetadataError> {
         if self.requester.is_privileged {
             return Ok(None);
@@ -175,7 +217,10 @@ impl Access<'_> {
     }
 
     /// Checks that the caller has `write` on a commit's target, and `read` on its base.
-    pub(in crate::meta) fn may_commit(&self, commit: &CheckedCommit) -> Result<Permit, MetadataError> {
+    pub(in crate::meta) fn may_commit(
+        &self,
+        commit: &CheckedCommit,
+    ) -> Result<Permit, MetadataError> {
         let require = |right| match &commit.target {
             CommitTarget::Path(path, _) => self.require_above(path, right),
             CommitTarget::Inode(id) => self.require(&FileTarget::Inode(*id), right),
@@ -185,7 +230,8 @@ impl Access<'_> {
         };
         let permit = require(Right::Write)?;
 
-        // Refuse a user's merge in a read-only root. The later read-only check lets merges through, but the client supplies the bytes and could use a merge to change the file.
+        // Refuse a user's merge in a read-only root. The later read-only check lets merges through,
+        // but the client supplies the bytes and could use a merge to change the file.
         if commit.mode == CommitMode::Merge
             && !self.requester.is_privileged
             && let CommitTarget::Inode(id) = commit.target
@@ -198,7 +244,8 @@ impl Access<'_> {
         }
 
         // Overriding a new file's inherited replication factor needs `manage`.
-        if let CommitTarget::Path(_, new_file) | CommitTarget::Nameless(_, new_file) = &commit.target
+        if let CommitTarget::Path(_, new_file) | CommitTarget::Nameless(_, new_file) =
+            &commit.target
             && let NewInode { replication: Some(copies), .. } = new_file
             && !permit.rights.has(Right::Manage)
             && *copies != replication::inherited(self.view, self.directory_for(&commit.target)?)?
@@ -218,7 +265,9 @@ impl Access<'_> {
     ///
     /// If that directory does not exist, only an administrator may fall back to the root.
     fn require_in(&self, directory: InodeId, right: Right) -> Result<Permit, MetadataError> {
-        if !self.requester.is_privileged && inodes::directory_or_root(self.view, directory)?.0 != directory {
+        if !self.requester.is_privileged
+            && inodes::directory_or_root(self.view, directory)?.0 != directory
+        {
             return Err(Refusal::NotFound.into());
         }
         self.require(&FileTarget::Inode(directory), right)
@@ -228,7 +277,9 @@ impl Access<'_> {
     fn directory_for(&self, target: &CommitTarget) -> Result<InodeId, MetadataError> {
         match target {
             CommitTarget::Path(path, _) => Ok(path::occupant(self.view, path)?.0),
-            CommitTarget::Nameless(directory, _) => Ok(inodes::directory_or_root(self.view, *directory)?.0),
+            CommitTarget::Nameless(directory, _) => {
+                Ok(inodes::directory_or_root(self.view, *directory)?.0)
+            }
             CommitTarget::Object(new) => Ok(path::last_directory(self.view, &new.key.path())?),
             CommitTarget::Part(new) => Ok(path::last_directory(self.view, &new.upload.key.path())?),
             CommitTarget::Inode(_) => Err(Refusal::InconsistentCommit.into()),
@@ -237,7 +288,8 @@ impl Access<'_> {
 
     /// Refuses to share part of a blob with a file below another marked directory.
     ///
-    /// A read token covers a whole blob, so the target's readers could also read the parts that were left out. This applies to administrators too.
+    /// A read token covers a whole blob, so the target's readers could also read the parts that
+    /// were left out. This applies to administrators too.
     fn check_sharing(&self, commit: &CheckedCommit, base: Revision) -> Result<(), MetadataError> {
         if commit.target == CommitTarget::Inode(base.inode) {
             return Ok(());
@@ -256,7 +308,10 @@ impl Access<'_> {
         let mut extent_budget = COMMIT_EXTENTS_MAX;
         for span in spans_of_base(commit) {
             for extent in extent::all(self.view, &base_version, span, &mut extent_budget)? {
-                shared_ranges.entry(extent.blob).or_default().insert(extent.from..extent.from + extent.span.length);
+                shared_ranges
+                    .entry(extent.blob)
+                    .or_default()
+                    .insert(extent.from..extent.from + extent.span.length);
             }
         }
 
@@ -271,7 +326,10 @@ impl Access<'_> {
     }
 
     /// Returns the marked directories above a commit's target, or `None` if it is not found.
-    fn marks_of_target(&self, target: &CommitTarget) -> Result<Option<MarkedDirectories>, MetadataError> {
+    fn marks_of_target(
+        &self,
+        target: &CommitTarget,
+    ) -> Result<Option<MarkedDirectories>, MetadataError> {
         if let CommitTarget::Inode(id) = target {
             return self.marks_of_inode(*id);
         }

@@ -1,6 +1,8 @@
 //! Answers a caller's queries about usage and quotas.
 //!
-//! A writer sees the limits and the usage of every quota above its files, because they explain why a write is refused. It sees the name of a quota's directory only if it may list that directory, or if the directory is on the way to one of its grants.
+//! A writer sees the limits and the usage of every quota above its files, because they explain why
+//! a write is refused. It sees the name of a quota's directory only if it may list that directory,
+//! or if the directory is on the way to one of its grants.
 
 use super::Access;
 use crate::id::InodeId;
@@ -49,7 +51,8 @@ impl Access<'_> {
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn list_quotas(&self, request: &ListQuotas) -> Result<QuotaPage, MetadataError> {
-        let may_list = |directory| Ok(self.requester.in_directory(self.view, directory)?.has(Right::List));
+        let may_list =
+            |directory| Ok(self.requester.in_directory(self.view, directory)?.has(Right::List));
         Ok(usage::list_quotas(self.view, request, may_list)?)
     }
 
@@ -90,7 +93,9 @@ impl Access<'_> {
         }
 
         let may_list = match inodes::get(self.view, directory)? {
-            Some(record) => self.requester.at_first_name(self.view, directory, &record)?.has(Right::List),
+            Some(record) => {
+                self.requester.at_first_name(self.view, directory, &record)?.has(Right::List)
+            }
             None => false,
         };
         if !may_list && !self.ways()?.contains(directory) {

@@ -11,8 +11,9 @@ use crate::meta::table::{MetadataError, PageBudget, StateReader};
 use crate::meta::tree::path::{self, NameLookup};
 use crate::meta::tree::{directory, quota};
 use crate::model::{
-    ANONYMOUS, AddUser, ChangeUser, ChangedUser, EVERYONE, EventPlace, FileTarget, Home, MakeDirectory, Principal,
-    Quota, RemoveUser, Revoked, Rights, SetBucketLimit, SetMembership, SetNote, SetQuota, SetUpUser, UserSettings,
+    ANONYMOUS, AddUser, ChangeUser, ChangedUser, EVERYONE, EventPlace, FileTarget, Home,
+    MakeDirectory, Principal, Quota, RemoveUser, Revoked, Rights, SetBucketLimit, SetMembership,
+    SetNote, SetQuota, SetUpUser, UserSettings,
 };
 use crate::refusal::Refusal;
 use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
@@ -21,7 +22,10 @@ use crate::wire::metadata::{CallerInfo, ListUsers, UserInfo};
 const HOME_MODE: u32 = 0o700;
 
 /// Adds a user with default settings. Returns its home directory, if it gets one.
-pub fn add(tx: &mut Transaction<'_>, request: &AddUser) -> Result<Option<EventPlace>, MetadataError> {
+pub fn add(
+    tx: &mut Transaction<'_>,
+    request: &AddUser,
+) -> Result<Option<EventPlace>, MetadataError> {
     set_up(tx, &SetUpUser { user: request.clone(), settings: UserSettings::default() })
 }
 
@@ -44,9 +48,14 @@ pub fn set_up(
     tx.put(USERS, name.clone(), &record);
 
     let Some(Home { directory, quota }) = home.clone() else { return Ok(None) };
-    let mut make_home =
-        MakeDirectory { path: directory.into(), attributes: tx.request.time.into(), is_exclusive: false };
-    if settings.owner.is_some() && matches!(path::look(&tx.state, &make_home.path)?, NameLookup::Free(_)) {
+    let mut make_home = MakeDirectory {
+        path: directory.into(),
+        attributes: tx.request.time.into(),
+        is_exclusive: false,
+    };
+    if settings.owner.is_some()
+        && matches!(path::look(&tx.state, &make_home.path)?, NameLookup::Free(_))
+    {
         make_home.attributes.owner = settings.owner;
         make_home.attributes.mode = Some(HOME_MODE.into());
     }
@@ -66,7 +75,10 @@ pub fn set_up(
 }
 
 /// Changes the settings of a user.
-pub fn change(tx: &mut Transaction<'_>, request: &ChangeUser) -> Result<ChangedUser, MetadataError> {
+pub fn change(
+    tx: &mut Transaction<'_>,
+    request: &ChangeUser,
+) -> Result<ChangedUser, MetadataError> {
     let ChangeUser { ref name, owner, quota, lock_days, is_disabled, home } = *request;
     let record = existing(&tx.state, name)?;
     let before = *record.settings;
@@ -82,7 +94,11 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeUser) -> Result<ChangedU
     if let Some(home) = home {
         path::check_start(&tx.state, home)?;
     }
-    tx.put(USERS, name.clone(), &UserRecord { settings: after.into(), home: home.or(*record.home).into(), ..record });
+    tx.put(
+        USERS,
+        name.clone(),
+        &UserRecord { settings: after.into(), home: home.or(*record.home).into(), ..record },
+    );
     account::update(tx, name)?;
 
     // Apply a new limit on object locks to each of the user's buckets that has such a limit.
@@ -98,13 +114,20 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeUser) -> Result<ChangedU
 }
 
 fn check_settings(settings: &UserSettings) -> Result<(), Refusal> {
-    if u64::from(settings.lock_days) <= RETENTION_DAYS_MAX { Ok(()) } else { Err(Refusal::Malformed) }
+    if u64::from(settings.lock_days) <= RETENTION_DAYS_MAX {
+        Ok(())
+    } else {
+        Err(Refusal::Malformed)
+    }
 }
 
 /// Revokes a user's name, and deletes its record and its access keys.
 ///
 /// Its grants can stay, because the name can never be used again.
-pub fn remove(tx: &mut Transaction<'_>, RemoveUser { name }: &RemoveUser) -> Result<(), MetadataError> {
+pub fn remove(
+    tx: &mut Transaction<'_>,
+    RemoveUser { name }: &RemoveUser,
+) -> Result<(), MetadataError> {
     check_name(name)?;
     revocation::revoke(tx, &Revoked::User(name.clone()))?;
     delete(tx, name)
@@ -120,14 +143,20 @@ pub(super) fn delete(tx: &mut Transaction<'_>, name: &str) -> Result<(), Metadat
 }
 
 /// Sets how many buckets a user may own.
-pub fn set_bucket_limit(tx: &mut Transaction<'_>, request: &SetBucketLimit) -> Result<(), MetadataError> {
+pub fn set_bucket_limit(
+    tx: &mut Transaction<'_>,
+    request: &SetBucketLimit,
+) -> Result<(), MetadataError> {
     let record = UserRecord { buckets_max: request.buckets, ..existing(&tx.state, &request.user)? };
     tx.put(USERS, request.user.clone(), &record);
     Ok(())
 }
 
 /// Adds users to a group, or removes them. Returns the users whose membership changed.
-pub fn set_membership(tx: &mut Transaction<'_>, request: &SetMembership) -> Result<Vec<String>, MetadataError> {
+pub fn set_membership(
+    tx: &mut Transaction<'_>,
+    request: &SetMembership,
+) -> Result<Vec<String>, MetadataError> {
     let SetMembership { group, users, is_member } = request;
     check_name(group)?;
     if users.len() > CHANGED_MEMBERS_MAX {
@@ -139,7 +168,11 @@ pub fn set_membership(tx: &mut Transaction<'_>, request: &SetMembership) -> Resu
     let mut changed_users = Vec::new();
     for user in users {
         let mut record = existing(&tx.state, user)?;
-        let is_changed = if *is_member { record.groups.insert(group.clone()) } else { record.groups.remove(group) };
+        let is_changed = if *is_member {
+            record.groups.insert(group.clone())
+        } else {
+            record.groups.remove(group)
+        };
         if is_changed {
             if record.groups.len() > USER_GROUPS_MAX {
                 return Err(Refusal::TooManyGroups { user: user.clone() }.into());
@@ -178,7 +211,9 @@ pub fn set_note(tx: &mut Transaction<'_>, request: &SetNote) -> Result<u64, Meta
 /// Returns a user's record. Fails if the user was never added, or was removed.
 pub(super) fn existing(view: &dyn StateReader, user: &str) -> Result<UserRecord, MetadataError> {
     check_usable(view, user)?;
-    Ok(USERS.get(view, user.to_owned())?.ok_or_else(|| Refusal::UnknownUser { user: user.to_owned() })?)
+    Ok(USERS
+        .get(view, user.to_owned())?
+        .ok_or_else(|| Refusal::UnknownUser { user: user.to_owned() })?)
 }
 
 fn info(name: String, record: UserRecord) -> UserInfo {
@@ -212,10 +247,13 @@ impl Access<'_> {
     /// The caller is not an administrator.
     pub fn list_users(&self, request: &ListUsers) -> Result<Vec<UserInfo>, MetadataError> {
         self.require_admin()?;
-        let rows = USERS.range(..).after_key(request.after.clone()).rows(self.view, LIST_PAGE_MAX)?;
+        let rows =
+            USERS.range(..).after_key(request.after.clone()).rows(self.view, LIST_PAGE_MAX)?;
         let users = rows.into_iter().map(|(name, record)| info(name, record));
 
         let mut budget = PageBudget::new(u32::MAX);
-        Ok(users.take_while(|user| budget.take(user.groups.iter().map(String::len).sum())).collect())
+        Ok(users
+            .take_while(|user| budget.take(user.groups.iter().map(String::len).sum()))
+            .collect())
     }
 }

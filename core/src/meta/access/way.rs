@@ -46,7 +46,8 @@ impl Ways {
     ///
     /// The result has their full paths in sorted order, each with a trailing slash.
     pub fn listable(&self) -> Vec<NameBytes> {
-        let mut prefixes: Vec<NameBytes> = self.listable.iter().filter_map(|id| self.prefix_of(*id)).collect();
+        let mut prefixes: Vec<NameBytes> =
+            self.listable.iter().filter_map(|id| self.prefix_of(*id)).collect();
         prefixes.sort();
         prefixes.dedup_by(|inner, outer| inner.starts_with(outer));
         prefixes
@@ -55,7 +56,12 @@ impl Ways {
     /// Adds a directory and its ancestors, unless more than `levels_max` of them are new.
     ///
     /// Returns the number of directories that were read.
-    fn add(&mut self, view: &dyn StateReader, mut directory: InodeId, levels_max: usize) -> Result<usize, StateError> {
+    fn add(
+        &mut self,
+        view: &dyn StateReader,
+        mut directory: InodeId,
+        levels_max: usize,
+    ) -> Result<usize, StateError> {
         let mut way = Vec::new();
         while !self.contains(directory)
             && let Some(link) = inodes::referred(view, directory)?.first_link()
@@ -76,7 +82,8 @@ impl Ways {
     fn prefix_of(&self, mut directory: InodeId) -> Option<NameBytes> {
         let mut parts: Vec<&[u8]> = Vec::new();
         while directory != InodeId::ROOT {
-            // Each directory adds two parts. Stop after all links, in case the directories form a cycle.
+            // Each directory adds two parts. Stop after all links, in case the directories form a
+            // cycle.
             if parts.len() >= 2 * self.links.len() {
                 return None;
             }
@@ -94,7 +101,9 @@ impl Ways {
 impl Access<'_> {
     /// Finds the ways to the caller's grants, with a limited number of reads.
     ///
-    /// Grants to the user itself come first, and grants to everyone last. Any user can give the caller grants. So each author has its own read limit, and cannot crowd out the grants of other authors.
+    /// Grants to the user itself come first, and grants to everyone last. Any user can give the
+    /// caller grants. So each author has its own read limit, and cannot crowd out the grants of
+    /// other authors.
     pub(super) fn ways(&self) -> Result<Ways, StateError> {
         self.ways_of(|principal| self.requester.is(principal))
     }
@@ -106,7 +115,8 @@ impl Access<'_> {
 
     /// Returns true if a grant to `principal` applies to the caller and is not public.
     pub(super) fn is_own(&self, principal: &Principal) -> bool {
-        let is_public = matches!(principal, Principal::Group(group) if group == EVERYONE || group == ANONYMOUS);
+        let is_public =
+            matches!(principal, Principal::Group(group) if group == EVERYONE || group == ANONYMOUS);
         !is_public && self.requester.is(principal)
     }
 
@@ -124,7 +134,8 @@ impl Access<'_> {
 
         for principal in principals.into_iter().filter(is_included) {
             let mut scan = grants::by_author(&principal, None);
-            // An empty author means an administrator. The total limit does not apply to their grants.
+            // An empty author means an administrator. The total limit does not apply to their
+            // grants.
             while let Some(((_, author, directory), rights)) = scan.next(self.view)?
                 && (author.is_empty() || total_reads < WAY_READS_MAX)
             {
@@ -132,7 +143,8 @@ impl Access<'_> {
                 let levels_max = if cost.reads < WAY_READS_PER_AUTHOR_MAX {
                     DEPTH_MAX
                 } else if author.is_empty() && cost.grants < WAY_READS_PER_AUTHOR_MAX {
-                    // Still find short ways: a user may have used up the reads by moving earlier directories deep into the tree.
+                    // Still find short ways: a user may have used up the reads by moving earlier
+                    // directories deep into the tree.
                     SHORT_WAY_LEVELS_MAX
                 } else {
                     // Skip the remaining grants of this author.
@@ -162,7 +174,8 @@ impl Access<'_> {
             FileTarget::Revision(_) => None,
         };
 
-        // Read the ways even if the target is missing, so that response times do not reveal whether it exists.
+        // Read the ways even if the target is missing, so that response times do not reveal whether
+        // it exists.
         let ways = self.ways()?;
         Ok(directory.is_some_and(|directory| ways.contains(directory)))
     }

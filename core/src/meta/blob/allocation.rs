@@ -69,17 +69,21 @@ pub struct Allocation {
     pub chunk_size: ChunkSize,
     /// The durable replicas that a write needs before it is acknowledged.
     pub write_quorum: WriteQuorum,
-    /// The assigned storage nodes. The chunk at position *i* of the group is sent to `nodes[i % nodes.len()]`, its
-    /// primary, which forwards it to the others.
+    /// The assigned storage nodes. The chunk at position *i* of the group is sent to
+    /// `nodes[i % nodes.len()]`, its primary, which forwards it to the others.
     pub nodes: Vec<NodeId>,
 }
 
 /// Records the reported chunks, and then assigns storage nodes to the requested group.
-pub fn allocate(tx: &mut Transaction<'_>, request: &PlaceGroup) -> Result<Allocation, MetadataError> {
+pub fn allocate(
+    tx: &mut Transaction<'_>,
+    request: &PlaceGroup,
+) -> Result<Allocation, MetadataError> {
     let (record, mut open) = find_open(&tx.state, request.blob, request.nonce)?;
     report::take(tx, request.blob, &record, &mut open, &request.reports)?;
 
-    let stored_group = requested_group(&tx.state, request.blob, request.group, request.epoch, &open)?;
+    let stored_group =
+        requested_group(&tx.state, request.blob, request.group, request.epoch, &open)?;
     let group = match stored_group {
         // The group has already reached the epoch, so it keeps its nodes.
         Some(group) if group.current().epoch >= request.epoch => group,
@@ -110,7 +114,8 @@ pub fn allocate(tx: &mut Transaction<'_>, request: &PlaceGroup) -> Result<Alloca
 
 /// Returns the group for which a client requests storage nodes, or `None` if it is new.
 ///
-/// Fails if the request skips a group or an epoch, or if the group is too far ahead of the reported chunks.
+/// Fails if the request skips a group or an epoch, or if the group is too far ahead of the reported
+/// chunks.
 fn requested_group(
     view: &dyn StateReader,
     blob: BlobNumber,
@@ -132,7 +137,8 @@ fn requested_group(
 
 /// Returns the record and the state of an open blob.
 ///
-/// Fails with [`Refusal::UploadGone`] unless the upload is open and has the random id `nonce`, which proves that the caller owns it.
+/// Fails with [`Refusal::UploadGone`] unless the upload is open and has the random id `nonce`,
+/// which proves that the caller owns it.
 pub fn find_open(
     view: &dyn StateReader,
     number: BlobNumber,
@@ -150,11 +156,20 @@ pub fn find_open(
 
 /// Checks the storage nodes that the leader has chosen for a group.
 ///
-/// Returns them with the current generations of their stores (data directories). Fails if there are too few or too many nodes, or if one is unknown or listed twice.
-pub fn place(tx: &Transaction<'_>, nodes: &[NodeId], replication: u8) -> Result<Vec<PlacedNode>, MetadataError> {
+/// Returns them with the current generations of their stores (data directories). Fails if there are
+/// too few or too many nodes, or if one is unknown or listed twice.
+pub fn place(
+    tx: &Transaction<'_>,
+    nodes: &[NodeId],
+    replication: u8,
+) -> Result<Vec<PlacedNode>, MetadataError> {
     let needed = tx.counters.topology.write_copies(replication);
     if nodes.len() < usize::from(needed) {
-        return Err(Refusal::TooFewNodes { needed, available: u32::try_from(nodes.len()).unwrap_or(u32::MAX) }.into());
+        return Err(Refusal::TooFewNodes {
+            needed,
+            available: u32::try_from(nodes.len()).unwrap_or(u32::MAX),
+        }
+        .into());
     }
 
     let distinct: BTreeSet<NodeId> = nodes.iter().copied().collect();
@@ -192,7 +207,8 @@ pub fn allocation(
 
 /// Returns whether the leader has to choose storage nodes and propose [`PlaceGroup`].
 ///
-/// Returns [`PlacementNeed::Done`] if the group has already reached the requested epoch, and all replicas that the request reports are already recorded.
+/// Returns [`PlacementNeed::Done`] if the group has already reached the requested epoch, and all
+/// replicas that the request reports are already recorded.
 ///
 /// # Errors
 /// Fails if the command would be refused in the current state.
@@ -205,7 +221,8 @@ pub fn allocation_state(
     // Apply the reports to a scratch transaction, to see whether they change any row.
     let mut tx = Transaction::open(view)?;
     report::take(&mut tx, request.blob, &record, &mut open, &request.reports)?;
-    let stored_group = requested_group(&tx.state, request.blob, request.group, request.epoch, &open)?;
+    let stored_group =
+        requested_group(&tx.state, request.blob, request.group, request.epoch, &open)?;
 
     let mut has_changes = false;
     for (key, value) in tx.into_changes() {
@@ -216,8 +233,9 @@ pub fn allocation_state(
         Some(group) if group.current().epoch >= request.epoch && !has_changes => {
             PlacementNeed::Done(allocation(view, request.blob, &record, request.group, &group)?)
         }
-        _ => {
-            PlacementNeed::Needed { replication: record.copies(), write_quorum: query::quorum(view, record.copies())? }
-        }
+        _ => PlacementNeed::Needed {
+            replication: record.copies(),
+            write_quorum: query::quorum(view, record.copies())?,
+        },
     })
 }

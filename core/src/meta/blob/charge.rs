@@ -1,6 +1,8 @@
 //! Writes the records of open uploads, and charges them to their directories and their user.
 //!
-//! An upload reserves quota when it is opened. Otherwise a thousand uploads could pass the same check at once. Only the client's own requests change the charges, because those requests can be refused. Chunks that storage nodes report in between still count as unreported for the user.
+//! An upload reserves quota when it is opened. Otherwise a thousand uploads could pass the same
+//! check at once. Only the client's own requests change the charges, because those requests can be
+//! refused. Chunks that storage nodes report in between still count as unreported for the user.
 
 use crate::id::UploadNonce;
 use crate::limit::{CHUNKS_PER_GROUP, UNREPORTED_BYTES_MAX};
@@ -13,7 +15,8 @@ use crate::unit::ChunkSize;
 
 /// Writes an upload's record, and charges the space that its blob needs now.
 ///
-/// The upload must be new, or come from [`take`]. All writes of upload records go through this function.
+/// The upload must be new, or come from [`take`]. All writes of upload records go through this
+/// function.
 pub fn put(
     tx: &mut Transaction<'_>,
     mut upload: UploadRecord,
@@ -32,7 +35,12 @@ pub fn put(
 
     tx.usage.charge(&upload.marked, reservation(&upload));
     tx.usage.credit = upload.charge.credit;
-    allotment::add(tx, &upload.user, Resource::UnreportedBytes, upload.charge.unreported_bytes.cast_signed())?;
+    allotment::add(
+        tx,
+        &upload.user,
+        Resource::UnreportedBytes,
+        upload.charge.unreported_bytes.cast_signed(),
+    )?;
 
     tx.put(UPLOADS, open.nonce, &upload);
     Ok(())
@@ -42,13 +50,22 @@ pub fn put(
 pub fn take(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<UploadRecord, StateError> {
     let upload = UPLOADS.referred(&tx.state, nonce)?;
     tx.usage.charge(&upload.marked, -reservation(&upload));
-    allotment::add(tx, &upload.user, Resource::UnreportedBytes, -upload.charge.unreported_bytes.cast_signed())?;
+    allotment::add(
+        tx,
+        &upload.user,
+        Resource::UnreportedBytes,
+        -upload.charge.unreported_bytes.cast_signed(),
+    )?;
     tx.delete(UPLOADS, nonce);
     Ok(upload)
 }
 
 /// Recomputes an upload's charges after a request from its client.
-pub fn update(tx: &mut Transaction<'_>, open: &OpenBlob, chunk_size: ChunkSize) -> Result<(), StateError> {
+pub fn update(
+    tx: &mut Transaction<'_>,
+    open: &OpenBlob,
+    chunk_size: ChunkSize,
+) -> Result<(), StateError> {
     let upload = take(tx, open.nonce)?;
     put(tx, upload, open, chunk_size)
 }
@@ -57,8 +74,8 @@ pub fn update(tx: &mut Transaction<'_>, open: &OpenBlob, chunk_size: ChunkSize) 
 ///
 /// Fails with [`Refusal::TooManyUploads`] above the limit.
 pub fn check_unreported(tx: &Transaction<'_>) -> Result<(), MetadataError> {
-    let is_allowed =
-        tx.request.is_privileged || allotment::of_caller(tx, Resource::UnreportedBytes)? <= UNREPORTED_BYTES_MAX;
+    let is_allowed = tx.request.is_privileged
+        || allotment::of_caller(tx, Resource::UnreportedBytes)? <= UNREPORTED_BYTES_MAX;
     if is_allowed { Ok(()) } else { Err(Refusal::TooManyUploads.into()) }
 }
 

@@ -1,10 +1,13 @@
 //! The list of freed blobs.
 //!
-//! A freed blob is appended to the list, and its group records are deleted. Then storage nodes delete its chunks. When all nodes have done so, the blob leaves the list and its record is deleted.
+//! A freed blob is appended to the list, and its group records are deleted. Then storage nodes
+//! delete its chunks. When all nodes have done so, the blob leaves the list and its record is
+//! deleted.
 
 use crate::id::{BlobNumber, GroupIndex};
 use crate::limit::{
-    DISPLACED_BYTES_PER_BACKUP, DISPLACED_PART_PER_BACKUP, FREED_BLOBS_PER_HEARTBEAT_MAX, FREED_GROUPS_PER_ENTRY_MAX,
+    DISPLACED_BYTES_PER_BACKUP, DISPLACED_PART_PER_BACKUP, FREED_BLOBS_PER_HEARTBEAT_MAX,
+    FREED_GROUPS_PER_ENTRY_MAX,
 };
 use crate::meta::record::{BlobRecord, BlobState, FreedBlob, OpenBlob};
 use crate::meta::state::{BLOBS, FREED, Transaction};
@@ -42,7 +45,8 @@ pub fn hurry(tx: &mut Transaction<'_>) -> Result<(), StateError> {
 /// Counts freed bytes, such as those of aborted uploads, and calls [`hurry`] at a threshold.
 pub fn count_waste(tx: &mut Transaction<'_>, bytes: u64) -> Result<(), StateError> {
     let (threshold_min, threshold_max) = DISPLACED_BYTES_PER_BACKUP.into_inner();
-    let threshold = (tx.counters.file_bytes / DISPLACED_PART_PER_BACKUP).clamp(threshold_min, threshold_max);
+    let threshold =
+        (tx.counters.file_bytes / DISPLACED_PART_PER_BACKUP).clamp(threshold_min, threshold_max);
 
     tx.counters.displaced_bytes += bytes;
     if tx.counters.displaced_bytes >= threshold { hurry(tx) } else { Ok(()) }
@@ -52,10 +56,16 @@ pub fn count_waste(tx: &mut Transaction<'_>, bytes: u64) -> Result<(), StateErro
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn freed_blobs(view: &dyn StateReader, from: u64, before: u64) -> Result<FreedBlobs, StateError> {
+pub fn freed_blobs(
+    view: &dyn StateReader,
+    from: u64,
+    before: u64,
+) -> Result<FreedBlobs, StateError> {
     let rows = FREED.rows(view, from..before, FREED_BLOBS_PER_HEARTBEAT_MAX)?;
     let next = match rows.last() {
-        Some((last_position, _)) if rows.len() == FREED_BLOBS_PER_HEARTBEAT_MAX => last_position + 1,
+        Some((last_position, _)) if rows.len() == FREED_BLOBS_PER_HEARTBEAT_MAX => {
+            last_position + 1
+        }
         _ => before.max(from),
     };
 
@@ -76,7 +86,11 @@ pub fn listed_bytes(view: &dyn StateReader, from: u64) -> Result<u64, StateError
 /// Deletes the next group records of freed blobs. Returns false if there were none.
 pub fn delete_groups(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
     let mut group_budget = FREED_GROUPS_PER_ENTRY_MAX;
-    let rows = FREED.rows(&tx.state, tx.counters.next_deletable..u64::MAX, FREED_GROUPS_PER_ENTRY_MAX as usize)?;
+    let rows = FREED.rows(
+        &tx.state,
+        tx.counters.next_deletable..u64::MAX,
+        FREED_GROUPS_PER_ENTRY_MAX as usize,
+    )?;
 
     for (position, mut freed) in rows {
         let group_count = freed.groups.min(group_budget);
@@ -99,7 +113,10 @@ pub fn delete_groups(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
 }
 
 /// Forgets the next blobs that all storage nodes have deleted. Returns false if there are none.
-pub fn forget_deleted(tx: &mut Transaction<'_>, deleted_before: u64) -> Result<bool, MetadataError> {
+pub fn forget_deleted(
+    tx: &mut Transaction<'_>,
+    deleted_before: u64,
+) -> Result<bool, MetadataError> {
     let end = deleted_before.min(tx.counters.next_deletable);
     let rows = FREED.rows(&tx.state, 0..end, FREED_GROUPS_PER_ENTRY_MAX as usize)?;
 

@@ -1,7 +1,7 @@
 //! Decides which recorded replicas still count.
 //!
-//! A replica counts while its node still has the store (data directory) that it was written to. The *generation* of a node
-//! increases when the node registers with another store.
+//! A replica counts while its node still has the store (data directory) that it was written to. The
+//! *generation* of a node increases when the node registers with another store.
 
 use crate::erasure::SpreadLimit;
 use crate::id::NodeId;
@@ -24,7 +24,11 @@ pub struct StoreGenerations {
 
 impl StoreGenerations {
     /// Returns true if the node still has the store (data directory) with these replicas.
-    pub fn counts(&mut self, view: &dyn StateReader, holder: &NodeCopies) -> Result<bool, StateError> {
+    pub fn counts(
+        &mut self,
+        view: &dyn StateReader,
+        holder: &NodeCopies,
+    ) -> Result<bool, StateError> {
         Ok(self.verified(view, holder)?.is_some())
     }
 
@@ -79,7 +83,11 @@ impl StoreGenerations {
     }
 
     /// Returns the chunks of a group that still have at least one replica to repair from.
-    pub fn surviving(&mut self, view: &dyn StateReader, group: &GroupRecord) -> Result<ChunkMask, StateError> {
+    pub fn surviving(
+        &mut self,
+        view: &dyn StateReader,
+        group: &GroupRecord,
+    ) -> Result<ChunkMask, StateError> {
         let mut surviving = ChunkMask::EMPTY;
         for holder in group.holders() {
             if self.counts(view, holder)? {
@@ -92,10 +100,17 @@ impl StoreGenerations {
     /// Returns the group's assigned nodes that still have the same store (data directory).
     ///
     /// Replicas on the other assigned nodes would not count.
-    pub fn present(&mut self, view: &dyn StateReader, group: &GroupRecord) -> Result<Vec<NodeId>, StateError> {
+    pub fn present(
+        &mut self,
+        view: &dyn StateReader,
+        group: &GroupRecord,
+    ) -> Result<Vec<NodeId>, StateError> {
         let mut nodes = Vec::new();
         for placed in &group.current().nodes {
-            if self.node(view, placed.node)?.is_some_and(|node| node.generation == placed.generation) {
+            if self
+                .node(view, placed.node)?
+                .is_some_and(|node| node.generation == placed.generation)
+            {
                 nodes.push(placed.node);
             }
         }
@@ -105,8 +120,13 @@ impl StoreGenerations {
     /// Returns the chunks that the holder has read back and checked since its process started.
     ///
     /// Returns `None` if the node no longer has the store with these replicas.
-    pub fn verified(&mut self, view: &dyn StateReader, holder: &NodeCopies) -> Result<Option<ChunkMask>, StateError> {
-        let node = self.node(view, holder.node)?.filter(|node| node.generation == holder.generation);
+    pub fn verified(
+        &mut self,
+        view: &dyn StateReader,
+        holder: &NodeCopies,
+    ) -> Result<Option<ChunkMask>, StateError> {
+        let node =
+            self.node(view, holder.node)?.filter(|node| node.generation == holder.generation);
         Ok(node.map(|node| holder.verified_by(node.incarnation)))
     }
 
@@ -129,7 +149,11 @@ impl StoreGenerations {
     }
 
     /// Returns the record of a node, or `None` if the node has never registered.
-    fn node(&mut self, view: &dyn StateReader, id: NodeId) -> Result<Option<&NodeRecord>, StateError> {
+    fn node(
+        &mut self,
+        view: &dyn StateReader,
+        id: NodeId,
+    ) -> Result<Option<&NodeRecord>, StateError> {
         Ok(match self.nodes.entry(id) {
             Entry::Occupied(entry) => entry.into_mut().as_ref(),
             Entry::Vacant(entry) => entry.insert(query::node(view, id)?).as_ref(),

@@ -1,12 +1,14 @@
 //! Finds the groups of chunks that may need repair, without reading all groups.
 //!
-//! It uses two index tables, which have small keys and no values. `Transaction::put_group` and `delete_group` maintain them.
+//! It uses two index tables, which have small keys and no values. `Transaction::put_group` and
+//! `delete_group` maintain them.
 //!
-//! - *placed on* has a key for each node with recorded replicas of a group, even if the replicas no longer count. The key
-//!   contains the generation of the node's store (data directory). It finds the replicas that are lost when a node dies or
-//!   registers with another store.
-//! - *repair needs* has a key for each group whose own record shows that it needs repair ([`RecordedNeed`]). An upload whose
-//!   chunks are reported with all replicas never gets such a key.
+//! - *placed on* has a key for each node with recorded replicas of a group, even if the replicas no
+//!   longer count. The key contains the generation of the node's store (data directory). It finds
+//!   the replicas that are lost when a node dies or registers with another store.
+//! - *repair needs* has a key for each group whose own record shows that it needs repair
+//!   ([`RecordedNeed`]). An upload whose chunks are reported with all replicas never gets such a
+//!   key.
 
 use crate::erasure::{Coding, CodingStage};
 use crate::id::{BlobNumber, GroupIndex, NodeId};
@@ -14,7 +16,9 @@ use crate::limit::REPAIR_PAGE_MAX;
 use crate::meta::cluster::query;
 use crate::meta::record::{GroupRecord, NodeRecord};
 use crate::meta::state::{BLOBS, GROUPS, PLACED_ON, REPAIR_NEEDS, Transaction};
-use crate::meta::table::{Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table};
+use crate::meta::table::{
+    Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table,
+};
 use crate::repair::{GroupId, GroupScan, RecordedNeed, ScanCursor, ScanRange};
 use std::ops::RangeInclusive;
 
@@ -64,7 +68,12 @@ impl GroupEntries {
     }
 }
 
-fn replace_keys<K: Key + Copy + PartialEq>(table: Table<K, ()>, old: &[K], new: &[K], state: &mut StateOverlay<'_>) {
+fn replace_keys<K: Key + Copy + PartialEq>(
+    table: Table<K, ()>,
+    old: &[K],
+    new: &[K],
+    state: &mut StateOverlay<'_>,
+) {
     for key in old.iter().filter(|key| !new.contains(key)) {
         table.delete(state, *key);
     }
@@ -93,7 +102,8 @@ fn need(index: GroupIndex, group: &GroupRecord, replication: u8) -> Option<Recor
     }
 
     let replication = group.coding.map_or(replication, |coding| coding.copies(index, replication));
-    // Keep a group in the index while it converts to or from erasure coding, so that the leader advances it.
+    // Keep a group in the index while it converts to or from erasure coding, so that the leader
+    // advances it.
     let mut need = is_converting.then_some(RecordedNeed::Checks);
 
     for slot in group.known().slots() {
@@ -116,7 +126,8 @@ fn need(index: GroupIndex, group: &GroupRecord, replication: u8) -> Option<Recor
 
 /// Returns the next page of a scan, and its cursor unless the scan has ended.
 ///
-/// A page has at most `limit` and at most [`REPAIR_PAGE_MAX`] groups. A group can occur more than once.
+/// A page has at most `limit` and at most [`REPAIR_PAGE_MAX`] groups. A group can occur more than
+/// once.
 pub fn scan_groups(
     view: &dyn StateReader,
     scan: &GroupScan,
@@ -125,13 +136,22 @@ pub fn scan_groups(
     let page = GroupPage { view, after: scan.after.as_ref(), limit: limit.min(REPAIR_PAGE_MAX) };
 
     match scan.range {
-        ScanRange::OnNode(node) => page.read(PLACED_ON, [(node, 0, FIRST)..=(node, u32::MAX, LAST)], |key| key.2),
-        ScanRange::OnReplacedStores => {
-            let earlier_generations =
-                |node: NodeRecord| Some((node.node, 0, FIRST)..=(node.node, node.generation.checked_sub(1)?, LAST));
-            page.read(PLACED_ON, query::all_nodes(view)?.into_iter().filter_map(earlier_generations), |key| key.2)
+        ScanRange::OnNode(node) => {
+            page.read(PLACED_ON, [(node, 0, FIRST)..=(node, u32::MAX, LAST)], |key| key.2)
         }
-        ScanRange::Needing(need) => page.read(REPAIR_NEEDS, [(need, FIRST)..=(need, LAST)], |key| key.1),
+        ScanRange::OnReplacedStores => {
+            let earlier_generations = |node: NodeRecord| {
+                Some((node.node, 0, FIRST)..=(node.node, node.generation.checked_sub(1)?, LAST))
+            };
+            page.read(
+                PLACED_ON,
+                query::all_nodes(view)?.into_iter().filter_map(earlier_generations),
+                |key| key.2,
+            )
+        }
+        ScanRange::Needing(need) => {
+            page.read(REPAIR_NEEDS, [(need, FIRST)..=(need, LAST)], |key| key.1)
+        }
         ScanRange::All | ScanRange::Confined => page.read(GROUPS, [FIRST..=LAST], |key| key),
     }
 }
@@ -170,7 +190,8 @@ impl GroupPage<'_> {
 
 /// Returns the groups that have replicas in one generation of a node's store, ordered by id.
 ///
-/// Starts after the group `after`, and returns at most `limit` and at most [`REPAIR_PAGE_MAX`] groups.
+/// Starts after the group `after`, and returns at most `limit` and at most [`REPAIR_PAGE_MAX`]
+/// groups.
 pub fn groups_in_store(
     view: &dyn StateReader,
     node: NodeId,
@@ -179,13 +200,18 @@ pub fn groups_in_store(
     limit: usize,
 ) -> Result<Vec<GroupId>, StateError> {
     let key = |group| (node, generation, group);
-    let keys =
-        PLACED_ON.range(key(FIRST)..=key(LAST)).after_key(after.map(key)).keys(view, limit.min(REPAIR_PAGE_MAX))?;
+    let keys = PLACED_ON
+        .range(key(FIRST)..=key(LAST))
+        .after_key(after.map(key))
+        .keys(view, limit.min(REPAIR_PAGE_MAX))?;
     Ok(keys.into_iter().map(|(.., group)| group).collect())
 }
 
 /// Returns the `groups` that are missing from an index table. A correct state has none.
-pub fn unindexed_groups(view: &dyn StateReader, groups: &[GroupId]) -> Result<Vec<GroupId>, StateError> {
+pub fn unindexed_groups(
+    view: &dyn StateReader,
+    groups: &[GroupId],
+) -> Result<Vec<GroupId>, StateError> {
     let mut unindexed = Vec::new();
     for id in groups {
         let Some(group) = GROUPS.get(view, *id)? else { continue };
@@ -200,7 +226,8 @@ pub fn unindexed_groups(view: &dyn StateReader, groups: &[GroupId]) -> Result<Ve
 impl Transaction<'_> {
     /// Writes a group's record, and updates the index tables.
     ///
-    /// Every write of a group must update them. `replication` is the number of replicas that each chunk of the blob should have.
+    /// Every write of a group must update them. `replication` is the number of replicas that each
+    /// chunk of the blob should have.
     pub fn put_group(
         &mut self,
         number: BlobNumber,
@@ -223,7 +250,9 @@ impl Transaction<'_> {
         index: GroupIndex,
         replication: u8,
     ) -> Result<(), MetadataError> {
-        if !index.is_parity() && self.get(GROUPS, (number, index))?.is_some_and(|group| group.coding.is_some()) {
+        if !index.is_parity()
+            && self.get(GROUPS, (number, index))?.is_some_and(|group| group.coding.is_some())
+        {
             self.delete_group(number, index.parity(), replication)?;
         }
 
@@ -234,7 +263,8 @@ impl Transaction<'_> {
 
     /// Sets the coding in the records of a group and of its parity.
     ///
-    /// Entering `Building` or `Leaving` marks all replicas as unverified: deletions will rely on them, and their last check may be weeks old.
+    /// Entering `Building` or `Leaving` marks all replicas as unverified: deletions will rely on
+    /// them, and their last check may be weeks old.
     pub fn set_coding(
         &mut self,
         (number, index): GroupId,
@@ -268,14 +298,16 @@ impl Transaction<'_> {
         old_entries.replace_by(&new_entries, &mut self.state);
 
         if !id.1.is_parity() {
-            self.counters
-                .coding
-                .replace(old_group.as_ref().and_then(|record| *record.coding), group.and_then(|record| *record.coding));
+            self.counters.coding.replace(
+                old_group.as_ref().and_then(|record| *record.coding),
+                group.and_then(|record| *record.coding),
+            );
         }
 
-        let chunk_count = |group: Option<&GroupRecord>| group.map_or(0, |group| u64::from(group.known().count()));
-        self.counters.chunks =
-            (self.counters.chunks + chunk_count(group)).saturating_sub(chunk_count(old_group.as_ref()));
+        let chunk_count =
+            |group: Option<&GroupRecord>| group.map_or(0, |group| u64::from(group.known().count()));
+        self.counters.chunks = (self.counters.chunks + chunk_count(group))
+            .saturating_sub(chunk_count(old_group.as_ref()));
         Ok(())
     }
 }

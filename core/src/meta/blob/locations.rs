@@ -20,8 +20,11 @@ pub fn of_groups(
     record: &BlobRecord,
 ) -> Result<Vec<GroupLocations>, StateError> {
     let mut generations = StoreGenerations::default();
-    let groups = (request.first.0..record.groups()).take((request.limit as usize).min(LOCATE_PAGE_MAX));
-    groups.map(|index| of_group(view, record.id(request.blob), GroupIndex(index), &mut generations)).collect()
+    let groups =
+        (request.first.0..record.groups()).take((request.limit as usize).min(LOCATE_PAGE_MAX));
+    groups
+        .map(|index| of_group(view, record.id(request.blob), GroupIndex(index), &mut generations))
+        .collect()
 }
 
 /// Like [`of_groups`], but for the groups that an open upload has allocated so far.
@@ -33,7 +36,9 @@ pub fn of_open(
     let mut generations = StoreGenerations::default();
     let group_count = if let BlobState::Open(open) = &record.state { open.groups } else { 0 };
     let groups = (request.first.0..group_count).take(LOCATE_PAGE_MAX);
-    groups.map(|index| of_group(view, record.id(request.blob), GroupIndex(index), &mut generations)).collect()
+    groups
+        .map(|index| of_group(view, record.id(request.blob), GroupIndex(index), &mut generations))
+        .collect()
 }
 
 /// Returns a group's chunks and their replicas, up to the first unreported chunk.
@@ -43,11 +48,15 @@ fn of_group(
     index: GroupIndex,
     generations: &mut StoreGenerations,
 ) -> Result<GroupLocations, StateError> {
-    let group = GROUPS.get(view, (blob.number, index))?.ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
+    let group = GROUPS
+        .get(view, (blob.number, index))?
+        .ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
 
     let mut chunks = Vec::new();
-    for (slot, _) in group.known().slots().zip(0..).take_while(|(slot, position)| slot == position) {
-        let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
+    for (slot, _) in group.known().slots().zip(0..).take_while(|(slot, position)| slot == position)
+    {
+        let placement =
+            group.placement_of(slot).ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
         let checksum = group.checksum(slot).ok_or_else(|| GROUPS.damaged((blob.number, index)))?;
         chunks.push(ChunkLocation { epoch: placement.epoch, checksum });
     }
@@ -68,9 +77,17 @@ fn of_group(
     if !index.is_parity()
         && let Some(Coding { stage, shape, .. }) = *group.coding
     {
-        let GroupLocations { epoch, chunks, holders, .. } = of_group(view, blob, index.parity(), generations)?;
+        let GroupLocations { epoch, chunks, holders, .. } =
+            of_group(view, blob, index.parity(), generations)?;
         parity = Some(ParityLocations { stage, shape, epoch, chunks, holders });
     }
 
-    Ok(GroupLocations { blob, group: index, epoch: group.current().epoch, chunks, holders, parity: parity.into() })
+    Ok(GroupLocations {
+        blob,
+        group: index,
+        epoch: group.current().epoch,
+        chunks,
+        holders,
+        parity: parity.into(),
+    })
 }

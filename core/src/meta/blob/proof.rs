@@ -1,6 +1,9 @@
 //! Checks that every reported replica is confirmed by the storage node that holds it.
 //!
-//! Clients report replicas on storage nodes, and storage nodes report replicas on each other. To prevent invented replicas, the holder signs each one ([`CopyProof`]). The leader checks the proofs before it writes a report to the log. The log does not contain the proofs, because a recovery replays it with a different secret.
+//! Clients report replicas on storage nodes, and storage nodes report replicas on each other. To
+//! prevent invented replicas, the holder signs each one ([`CopyProof`]). The leader checks the
+//! proofs before it writes a report to the log. The log does not contain the proofs, because a
+//! recovery replays it with a different secret.
 
 use super::generation::StoreGenerations;
 use crate::checksum::Digest;
@@ -16,32 +19,46 @@ use crate::token::CopyProof;
 /// Checks the replicas that a client reports for its upload, and removes the proofs.
 ///
 /// # Errors
-/// [`Refusal::BadReport`] if a storage node has not confirmed its replica, [`Refusal::StaleEpoch`] if other storage nodes were
-/// assigned since. Also fails if `view` is outdated.
+/// [`Refusal::BadReport`] if a storage node has not confirmed its replica, [`Refusal::StaleEpoch`]
+/// if other storage nodes were assigned since. Also fails if `view` is outdated.
 pub fn check_reports(
     view: &dyn StateReader,
     nodes: &StorageNodes,
     number: BlobNumber,
     mut reports: Vec<GroupReport>,
 ) -> Result<Vec<GroupReport>, MetadataError> {
-    let open_blob = BLOBS.get(view, number)?.filter(|record| matches!(record.state, BlobState::Open(_)));
+    let open_blob =
+        BLOBS.get(view, number)?.filter(|record| matches!(record.state, BlobState::Open(_)));
 
     for report in &mut reports {
         if let Some(record) = &open_blob {
             let group = GROUPS.get(view, (number, report.group))?.ok_or(Refusal::BadReport)?;
             let stale = Refusal::StaleEpoch { current: group.current().epoch };
-            let placement = group.placements().iter().find(|placement| placement.epoch == report.epoch).ok_or(stale)?;
+            let placement = group
+                .placements()
+                .iter()
+                .find(|placement| placement.epoch == report.epoch)
+                .ok_or(stale)?;
 
             for chunk in &report.chunks {
                 let id = ChunkId { blob: record.id(number), index: chunk.index };
-                let holders = placement.select(chunk.holders.iter().copied()).ok_or(Refusal::BadReport)?;
-                if !nodes.have_confirmed(&holders, id, report.epoch, chunk.checksum, chunk.length, &chunk.proofs) {
+                let holders =
+                    placement.select(chunk.holders.iter().copied()).ok_or(Refusal::BadReport)?;
+                if !nodes.have_confirmed(
+                    &holders,
+                    id,
+                    report.epoch,
+                    chunk.checksum,
+                    chunk.length,
+                    &chunk.proofs,
+                ) {
                     return Err(Refusal::BadReport.into());
                 }
             }
         }
 
-        // Drop the proofs. If the blob is not open, they need no check, because the command then ignores the reports.
+        // Drop the proofs. If the blob is not open, they need no check, because the command then
+        // ignores the reports.
         for chunk in &mut report.chunks {
             chunk.proofs.clear();
         }
@@ -64,7 +81,9 @@ pub fn unrecorded_chunks(
     for (report, proofs) in reports {
         let ChunkId { blob, index } = report.chunk;
         let group = GROUPS.get(view, (blob.number, index.group()))?;
-        if group.is_some_and(|group| group.current().epoch == report.epoch && !group.known().has(index.slot())) {
+        if group.is_some_and(|group| {
+            group.current().epoch == report.epoch && !group.known().has(index.slot())
+        }) {
             unrecorded.push((report, proofs));
         }
     }
@@ -84,8 +103,12 @@ pub fn confirmed_copies(
     for (report, proofs) in reports {
         let LateReport { chunk, epoch, checksum, length, .. } = report;
         let group = GROUPS.get(view, (chunk.blob.number, chunk.index.group()))?;
-        let placement = group.iter().flat_map(GroupRecord::placements).find(|placement| placement.epoch == epoch);
-        let holders = placement.and_then(|placement| placement.select(report.holders.iter().copied()));
+        let placement = group
+            .iter()
+            .flat_map(GroupRecord::placements)
+            .find(|placement| placement.epoch == epoch);
+        let holders =
+            placement.and_then(|placement| placement.select(report.holders.iter().copied()));
 
         if let Some(holders) = holders
             && nodes.have_confirmed(&holders, chunk, epoch, checksum, length, &proofs)
@@ -99,7 +122,9 @@ pub fn confirmed_copies(
 
 /// Checks a storage node's receipts for repair orders.
 ///
-/// If the target node has not confirmed its new replica, the receipt becomes a failure. A report of a missing replica is dropped unless the replica is recorded and unverified: any client can ask a node for chunks that it never had, or does not have yet.
+/// If the target node has not confirmed its new replica, the receipt becomes a failure. A report of
+/// a missing replica is dropped unless the replica is recorded and unverified: any client can ask a
+/// node for chunks that it never had, or does not have yet.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -115,13 +140,17 @@ pub fn confirmed_receipts(
             && copy.target != reporter
         {
             let key = nodes.key(copy.target);
-            if key.and_then(|key| key.proved_length(receipt.chunk, receipt.epoch, read_back, &proof)).is_none() {
+            if key
+                .and_then(|key| key.proved_length(receipt.chunk, receipt.epoch, read_back, &proof))
+                .is_none()
+            {
                 receipt.outcome = OrderOutcome::TargetFailed;
             }
         }
 
         // A node can also report a missing replica on its own, without an order.
-        let is_loss_report = receipt.mark == OrderMark::NONE && receipt.outcome == OrderOutcome::SourceMissing;
+        let is_loss_report =
+            receipt.mark == OrderMark::NONE && receipt.outcome == OrderOutcome::SourceMissing;
         if !is_loss_report || may_be_missing(view, reporter, &receipt)? {
             valid_receipts.push(receipt);
         }
@@ -131,20 +160,28 @@ pub fn confirmed_receipts(
 }
 
 /// Returns true if the reporter's replica is recorded, but unverified since the node started.
-fn may_be_missing(view: &dyn StateReader, reporter: NodeId, receipt: &Receipt) -> Result<bool, StateError> {
+fn may_be_missing(
+    view: &dyn StateReader,
+    reporter: NodeId,
+    receipt: &Receipt,
+) -> Result<bool, StateError> {
     let number = receipt.chunk.blob.number;
     let index = receipt.chunk.index.group();
     let slot = receipt.chunk.index.slot();
 
     let Some(group) = GROUPS.get(view, (number, index))? else { return Ok(false) };
-    let is_same_epoch = group.placement_of(slot).is_some_and(|placement| placement.epoch == receipt.epoch);
+    let is_same_epoch =
+        group.placement_of(slot).is_some_and(|placement| placement.epoch == receipt.epoch);
     if !is_same_epoch {
         return Ok(false);
     }
 
-    let holder = group.holders().iter().find(|holder| holder.node == reporter && holder.held.has(slot));
+    let holder =
+        group.holders().iter().find(|holder| holder.node == reporter && holder.held.has(slot));
     let Some(holder) = holder else { return Ok(false) };
-    Ok(StoreGenerations::default().verified(view, holder)?.is_some_and(|verified| !verified.has(slot)))
+    Ok(StoreGenerations::default()
+        .verified(view, holder)?
+        .is_some_and(|verified| !verified.has(slot)))
 }
 
 impl StorageNodes {
@@ -161,8 +198,11 @@ impl StorageNodes {
         proofs: &[CopyProof],
     ) -> bool {
         let has_confirmed = |(holder, proof): (&PlacedNode, &CopyProof)| {
-            let is_current_store = self.get(holder.node).is_some_and(|node| node.generation == holder.generation);
-            let proved_length = self.key(holder.node).and_then(|key| key.proved_length(chunk, epoch, checksum, proof));
+            let is_current_store =
+                self.get(holder.node).is_some_and(|node| node.generation == holder.generation);
+            let proved_length = self
+                .key(holder.node)
+                .and_then(|key| key.proved_length(chunk, epoch, checksum, proof));
             !is_current_store || proved_length == Some(length)
         };
 

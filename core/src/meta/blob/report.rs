@@ -1,11 +1,11 @@
 //! Records durable chunks that clients and storage nodes report.
 //!
-//! A chunk is recorded if it was written in the current epoch of its group and has enough replicas. Later reports of the
-//! same chunk and epoch only add replicas. They are accepted even if other storage nodes were assigned to the group
-//! since, so that a repeated request has the same result.
+//! A chunk is recorded if it was written in the current epoch of its group and has enough replicas.
+//! Later reports of the same chunk and epoch only add replicas. They are accepted even if other
+//! storage nodes were assigned to the group since, so that a repeated request has the same result.
 //!
-//! Replicas in too few failure domains are recorded too, because a host may have joined since they were written. The commit
-//! does not accept them.
+//! Replicas in too few failure domains are recorded too, because a host may have joined since they
+//! were written. The commit does not accept them.
 
 use super::generation::StoreGenerations;
 use crate::checksum::Digest;
@@ -49,7 +49,13 @@ struct ReportedChunk {
 impl ReportedChunk {
     fn by_client(epoch: Epoch, chunk: &ChunkReport) -> ReportedChunk {
         let holders = chunk.holders.iter().copied().collect();
-        ReportedChunk { index: chunk.index, epoch, length: chunk.length, checksum: chunk.checksum, holders }
+        ReportedChunk {
+            index: chunk.index,
+            epoch,
+            length: chunk.length,
+            checksum: chunk.checksum,
+            holders,
+        }
     }
 
     fn by_primary(report: &LateReport) -> ReportedChunk {
@@ -76,16 +82,20 @@ impl ReportedChunk {
     /// Returns true if `node` is the chunk's primary, which received it from the client.
     fn is_of_primary(&self, group: &GroupRecord, node: NodeId) -> bool {
         let slot = self.index.slot();
-        let recorded_placement = group.placement_of(slot).filter(|placement| placement.epoch == self.epoch);
+        let recorded_placement =
+            group.placement_of(slot).filter(|placement| placement.epoch == self.epoch);
         recorded_placement.unwrap_or(group.current()).primary(slot) == Some(node)
     }
 
     /// Adds replicas to a chunk that is already recorded in the epoch of this report.
     ///
-    /// `length` is the recorded length in bytes. Fails if the report contradicts the record, or names a node that was not assigned to the group.
+    /// `length` is the recorded length in bytes. Fails if the report contradicts the record, or
+    /// names a node that was not assigned to the group.
     fn merge(&self, group: &mut GroupRecord, length: u32) -> Result<(), Refusal> {
         let slot = self.index.slot();
-        let holders = group.placement_of(slot).and_then(|placement| placement.select(self.holders.iter().copied()));
+        let holders = group
+            .placement_of(slot)
+            .and_then(|placement| placement.select(self.holders.iter().copied()));
         let holders = holders.ok_or(Refusal::BadReport)?;
         if group.checksum(slot) != Some(self.checksum) || self.length != length {
             return Err(Refusal::BadReport);
@@ -97,8 +107,14 @@ impl ReportedChunk {
 
     /// Records a chunk that was written in the current epoch of its group.
     ///
-    /// Fails if the epoch is not the current one, or if the report names a node that was not assigned to the group.
-    fn record(&self, group: &mut GroupRecord, open: &mut OpenBlob, chunk_size: ChunkSize) -> Result<(), Refusal> {
+    /// Fails if the epoch is not the current one, or if the report names a node that was not
+    /// assigned to the group.
+    fn record(
+        &self,
+        group: &mut GroupRecord,
+        open: &mut OpenBlob,
+        chunk_size: ChunkSize,
+    ) -> Result<(), Refusal> {
         let current = group.current();
         if self.epoch != current.epoch {
             return Err(Refusal::StaleEpoch { current: current.epoch });
@@ -116,7 +132,8 @@ impl ReportedChunk {
 impl OpenBlob {
     /// Updates the upload's totals for a reported chunk. `is_new` is false if it was rewritten.
     ///
-    /// Fails if the length is invalid, or if the blob would have two chunks shorter than the chunk size.
+    /// Fails if the length is invalid, or if the blob would have two chunks shorter than the chunk
+    /// size.
     fn count_chunk(
         &mut self,
         index: ChunkIndex,
@@ -169,7 +186,10 @@ pub fn take(
                 return Err(Refusal::BadReport.into());
             }
             if reported_chunk.is_known(&group) {
-                reported_chunk.merge(&mut group, open.chunk_length(reported_chunk.index, record.chunk_size))?;
+                reported_chunk.merge(
+                    &mut group,
+                    open.chunk_length(reported_chunk.index, record.chunk_size),
+                )?;
             } else {
                 reported_chunk.record(&mut group, open, record.chunk_size)?;
                 has_new_chunks = true;
@@ -191,7 +211,11 @@ pub fn take(
 /// Counts a loss if a chunk of the group lacks a write quorum of replicas.
 ///
 /// After a loss, commits check the replicas of their chunks again.
-fn count_missing_quorum(tx: &mut Transaction<'_>, group: &GroupRecord, replication: u8) -> Result<(), MetadataError> {
+fn count_missing_quorum(
+    tx: &mut Transaction<'_>,
+    group: &GroupRecord,
+    replication: u8,
+) -> Result<(), MetadataError> {
     let safe_chunks = StoreGenerations::default().safe(&tx.state, group, replication)?;
     if safe_chunks != group.known() {
         tx.counters.losses += 1;
@@ -213,8 +237,12 @@ fn check_shape(report: &GroupReport) -> Result<(), Refusal> {
 
 /// Records replicas that became durable after the write was acknowledged.
 ///
-/// Only a chunk's primary (the node that received it from the client) can report them. Reports are ignored if the chunk was written again.
-pub fn record_copies(tx: &mut Transaction<'_>, command: &RecordCopies) -> Result<(), MetadataError> {
+/// Only a chunk's primary (the node that received it from the client) can report them. Reports are
+/// ignored if the chunk was written again.
+pub fn record_copies(
+    tx: &mut Transaction<'_>,
+    command: &RecordCopies,
+) -> Result<(), MetadataError> {
     let RecordCopies { reporter, incarnation, reports } = command;
     if reports.len() > REPORTS_PER_HEARTBEAT_MAX {
         return Err(Refusal::Malformed.into());
@@ -228,10 +256,17 @@ pub fn record_copies(tx: &mut Transaction<'_>, command: &RecordCopies) -> Result
 }
 
 /// Records one report from a primary. An outdated or invalid report is ignored.
-fn record_late_report(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateReport) -> Result<(), MetadataError> {
+fn record_late_report(
+    tx: &mut Transaction<'_>,
+    reporter: NodeId,
+    report: &LateReport,
+) -> Result<(), MetadataError> {
     let record = tx.get(BLOBS, report.chunk.blob.number)?;
-    let Some(mut record) = record.filter(|record| record.random == report.chunk.blob.random) else { return Ok(()) };
-    let Some(mut group) = tx.get(GROUPS, (report.chunk.blob.number, report.chunk.index.group()))? else {
+    let Some(mut record) = record.filter(|record| record.random == report.chunk.blob.random) else {
+        return Ok(());
+    };
+    let Some(mut group) = tx.get(GROUPS, (report.chunk.blob.number, report.chunk.index.group()))?
+    else {
         return Ok(());
     };
 
@@ -251,7 +286,8 @@ fn record_late_report(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateR
         && has_quorum
         && !group.known().has(chunk.index.slot())
     {
-        // Record only new chunks. The client may have rewritten a chunk with other content, so only its own report can replace one.
+        // Record only new chunks. The client may have rewritten a chunk with other content, so only
+        // its own report can replace one.
         open.progress = tx.counters.time;
         chunk.record(&mut group, open, record.chunk_size)
     } else {
@@ -259,7 +295,12 @@ fn record_late_report(tx: &mut Transaction<'_>, reporter: NodeId, report: &LateR
     };
 
     if outcome.is_ok() {
-        tx.put_group(report.chunk.blob.number, report.chunk.index.group(), &group, record.copies())?;
+        tx.put_group(
+            report.chunk.blob.number,
+            report.chunk.index.group(),
+            &group,
+            record.copies(),
+        )?;
         if let BlobState::Open(_) = &record.state {
             count_missing_quorum(tx, &group, record.copies())?;
             tx.put(BLOBS, report.chunk.blob.number, &record);

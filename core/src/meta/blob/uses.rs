@@ -1,8 +1,10 @@
 //! Records which versions use a blob. These versions are the blob's *users*.
 //!
-//! A blob has at least the redundancy of each user. It is freed with its last user, unless a row saved for a snapshot (a past row) still refers to it.
+//! A blob has at least the redundancy of each user. It is freed with its last user, unless a row
+//! saved for a snapshot (a past row) still refers to it.
 //!
-//! Most blobs only ever have one user. So the blob's record stores one user inline, and only further users need their own rows.
+//! Most blobs only ever have one user. So the blob's record stores one user inline, and only
+//! further users need their own rows.
 
 use super::freed;
 use crate::erasure::{Coding, CodingStage, LIKE_COPIES};
@@ -33,8 +35,13 @@ impl BlobUsers {
     }
 
     /// Like [`BlobUsers::of`], but only for the versions of `inodes`.
-    pub fn among(number: BlobNumber, record: &BlobRecord, inodes: RangeInclusive<InodeId>) -> BlobUsers {
-        let first = if let BlobState::Stored { first_user, .. } = record.state { first_user } else { None };
+    pub fn among(
+        number: BlobNumber,
+        record: &BlobRecord,
+        inodes: RangeInclusive<InodeId>,
+    ) -> BlobUsers {
+        let first =
+            if let BlobState::Stored { first_user, .. } = record.state { first_user } else { None };
         let newest = VersionId { inode: *inodes.end(), created: CommitNumber(u64::MAX) };
         let oldest = VersionId { inode: *inodes.start(), created: CommitNumber(0) };
         let others = USES.range(key(number, newest)..=key(number, oldest)).scan();
@@ -46,7 +53,10 @@ impl BlobUsers {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));
         }
-        Ok(self.others.next(view)?.map(|((_, Reverse(inode), Reverse(created)), ())| VersionId { inode, created }))
+        Ok(self
+            .others
+            .next(view)?
+            .map(|((_, Reverse(inode), Reverse(created)), ())| VersionId { inode, created }))
     }
 }
 
@@ -67,7 +77,9 @@ pub fn add(
         let mut record = BLOBS.referred(&tx.state, number)?;
 
         // If only snapshots have kept the blob so far, stop counting its bytes for them.
-        if *tx.counters.snapshot_roots > 0 && BlobUsers::of(number, &record).next(&tx.state)?.is_none() {
+        if *tx.counters.snapshot_roots > 0
+            && BlobUsers::of(number, &record).next(&tx.state)?.is_none()
+        {
             let length = record.length().unwrap_or(0);
             let roots = keeping_roots(&tx.state, number)?;
             if !roots.is_empty() {
@@ -97,7 +109,11 @@ pub fn add(
 }
 
 /// Records that a version no longer uses a blob, and frees the blob if nothing else needs it.
-pub fn remove(tx: &mut Transaction<'_>, number: BlobNumber, user: VersionId) -> Result<(), MetadataError> {
+pub fn remove(
+    tx: &mut Transaction<'_>,
+    number: BlobNumber,
+    user: VersionId,
+) -> Result<(), MetadataError> {
     let mut record = BLOBS.referred(&tx.state, number)?;
     let BlobState::Stored { length, ref mut first_user } = record.state else {
         return Err(BLOBS.damaged(number).into());
@@ -111,9 +127,16 @@ pub fn remove(tx: &mut Transaction<'_>, number: BlobNumber, user: VersionId) -> 
 
     // After the last user, free the blob, or count its bytes for the snapshots that still keep it.
     if BlobUsers::of(number, &record).next(&tx.state)?.is_none() {
-        let roots = if *tx.counters.snapshot_roots > 0 { keeping_roots(&tx.state, number)? } else { Vec::new() };
+        let roots = if *tx.counters.snapshot_roots > 0 {
+            keeping_roots(&tx.state, number)?
+        } else {
+            Vec::new()
+        };
         if roots.is_empty() {
-            freed::free(tx, FreedBlob { blob: record.id(number), groups: record.groups(), bytes: length })?;
+            freed::free(
+                tx,
+                FreedBlob { blob: record.id(number), groups: record.groups(), bytes: length },
+            )?;
         } else {
             *tx.counters.snapshot_bytes += length;
         }
@@ -176,9 +199,14 @@ fn keeping_roots(view: &dyn StateReader, number: BlobNumber) -> Result<Vec<Inode
 }
 
 /// Adjusts the number of bytes that are stored only for snapshots, as counted for `root`.
-fn count_past_bytes(tx: &mut Transaction<'_>, root: InodeId, difference: i64) -> Result<(), StateError> {
+fn count_past_bytes(
+    tx: &mut Transaction<'_>,
+    root: InodeId,
+    difference: i64,
+) -> Result<(), StateError> {
     let old_bytes = PAST_BYTES.get(&tx.state, root)?.unwrap_or(0);
-    let new_bytes = old_bytes.checked_add_signed(difference).ok_or_else(|| PAST_BYTES.damaged(root))?;
+    let new_bytes =
+        old_bytes.checked_add_signed(difference).ok_or_else(|| PAST_BYTES.damaged(root))?;
 
     match new_bytes {
         0 => tx.delete(PAST_BYTES, root),
@@ -203,18 +231,24 @@ pub fn set_redundancy(
 
     for index in (0..record.groups()).map(GroupIndex) {
         let mut group = GROUPS.referred(&tx.state, (number, index))?;
-        // Have the remaining replicas verified again before repair deletes the surplus. Their last check may be weeks old.
+        // Have the remaining replicas verified again before repair deletes the surplus. Their last
+        // check may be weeks old.
         let has_changed = new_replication < old_replication && group.doubt_all();
         tx.index_group((number, index), Some(&group), old_replication, new_replication)?;
         if has_changed {
             tx.put(GROUPS, (number, index), &group);
         }
 
-        // Convert an erasure-coded group back to replicas if coding does not suit the new redundancy.
+        // Convert an erasure-coded group back to replicas if coding does not suit the new
+        // redundancy.
         if let Some(coding) = *group.coding
             && !(2..=LIKE_COPIES).contains(&new_replication)
         {
-            tx.set_coding((number, index), Coding { stage: CodingStage::Leaving, ..coding }, new_replication)?;
+            tx.set_coding(
+                (number, index),
+                Coding { stage: CodingStage::Leaving, ..coding },
+                new_replication,
+            )?;
         }
     }
 

@@ -1,13 +1,18 @@
 //! Stores access keys, and derives their secrets from the cluster's secret.
 //!
-//! Each secret is an HMAC-SHA-256 (RFC 2104) of the key's id, user and salt. An imported secret is encrypted with these HMAC values as the key stream, as in counter mode. So neither the log nor a backup reveals a secret.
+//! Each secret is an HMAC-SHA-256 (RFC 2104) of the key's id, user and salt. An imported secret is
+//! encrypted with these HMAC values as the key stream, as in counter mode. So neither the log nor a
+//! backup reveals a secret.
 
 use super::origin;
 use crate::limit::{ACCESS_KEYS_PER_USER_MAX, LIST_PAGE_MAX};
 use crate::meta::record::{AccessKeyRecord, SecretRecord};
 use crate::meta::state::{ACCESS_KEYS, SECRETS, Transaction, USER_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{AccessKeyId, AccessKeyInfo, AccessSecret, BucketRefusal, CredentialId, ImportKeySecret, KeySecret};
+use crate::model::{
+    AccessKeyId, AccessKeyInfo, AccessSecret, BucketRefusal, CredentialId, ImportKeySecret,
+    KeySecret,
+};
 use crate::refusal::Refusal;
 use crate::token::{self, TokenSecret};
 use crate::wire::metadata::AccessKey;
@@ -34,12 +39,16 @@ impl KeySecret {
 
     /// Returns a number that identifies this secret without revealing it.
     fn fingerprint(&self) -> u64 {
-        self.derive(&"fingerprint").into_iter().take(8).fold(0, |number, byte| number << 8 | u64::from(byte))
+        self.derive(&"fingerprint")
+            .into_iter()
+            .take(8)
+            .fold(0, |number, byte| number << 8 | u64::from(byte))
     }
 
     /// Returns the endless key stream of an access key.
     fn stream<'k>(&'k self, info: &'k AccessKeyInfo) -> impl Iterator<Item = u8> + 'k {
-        (0_u32..).flat_map(move |block| self.derive(&("secret", &info.id, &info.user, info.salt, block)))
+        (0_u32..)
+            .flat_map(move |block| self.derive(&("secret", &info.id, &info.user, info.salt, block)))
     }
 
     /// Encrypts or decrypts `bytes` with the key stream of an access key.
@@ -51,10 +60,13 @@ impl KeySecret {
 impl SecretRecord {
     /// Returns the secrets of a new cluster.
     pub fn new(tokens: TokenSecret) -> SecretRecord {
-        // This secret cannot equal a node's key: that is the HMAC of a shorter message, a number and 16 bytes.
+        // This secret cannot equal a node's key: that is the HMAC of a shorter message, a number
+        // and 16 bytes.
         SecretRecord {
             tokens,
-            keys: KeySecret(KeySecret(tokens.0).derive(&"the secret of all access keys of a cluster")),
+            keys: KeySecret(
+                KeySecret(tokens.0).derive(&"the secret of all access keys of a cluster"),
+            ),
             issuer: None,
         }
     }
@@ -87,8 +99,11 @@ pub fn seal(
     imported: Option<&AccessSecret>,
 ) -> Result<AddAccessKey, MetadataError> {
     let secret = cluster_secret(view)?;
-    let encrypted = secret.apply_stream(&info, imported.map_or("", AccessSecret::reveal).as_bytes());
-    Ok(AddAccessKey { record: AccessKeyRecord { info, fingerprint: secret.fingerprint(), encrypted } })
+    let encrypted =
+        secret.apply_stream(&info, imported.map_or("", AccessSecret::reveal).as_bytes());
+    Ok(AddAccessKey {
+        record: AccessKeyRecord { info, fingerprint: secret.fingerprint(), encrypted },
+    })
 }
 
 /// Returns the record of an access key.
@@ -98,7 +113,8 @@ pub fn find(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKeyRecord,
 
 /// Returns true if an access key is invalid because the key or user that made it is revoked.
 ///
-/// One revocation thus invalidates any number of access keys, even if a storage node returns it after a recovery. The access key's rows stay until it is revoked itself, or [`add`] clears them.
+/// One revocation thus invalidates any number of access keys, even if a storage node returns it
+/// after a recovery. The access key's rows stay until it is revoked itself, or [`add`] clears them.
 pub fn has_ended(view: &dyn StateReader, id: &AccessKeyId) -> Result<bool, StateError> {
     origin::is_maker_revoked(view, CredentialId::AccessKey(id.clone()))
 }
@@ -124,7 +140,10 @@ pub fn access_key(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKey,
     } else {
         secret.stream(&info).take(DERIVED_BYTES).map(|byte| format!("{byte:02x}")).collect()
     };
-    Ok(AccessKey { info, secret: text.try_into().map_err(|_| ACCESS_KEYS.damaged(id.as_str().to_owned()))? })
+    Ok(AccessKey {
+        info,
+        secret: text.try_into().map_err(|_| ACCESS_KEYS.damaged(id.as_str().to_owned()))?,
+    })
 }
 
 /// Returns true if access keys were made with a secret that the cluster no longer has.
@@ -135,11 +154,18 @@ pub fn access_key(view: &dyn StateReader, id: &AccessKeyId) -> Result<AccessKey,
 /// The state cannot be read.
 pub fn lacks_key_secret(view: &dyn StateReader) -> Result<bool, StateError> {
     let fingerprint = SecretRecord::read(view)?.keys.fingerprint();
-    Ok(ACCESS_KEYS.range(..).rows(view, LIST_PAGE_MAX)?.iter().any(|(_, key)| key.fingerprint != fingerprint))
+    Ok(ACCESS_KEYS
+        .range(..)
+        .rows(view, LIST_PAGE_MAX)?
+        .iter()
+        .any(|(_, key)| key.fingerprint != fingerprint))
 }
 
 /// Adds an access key. Fails if its id is taken, or if its user has too many keys.
-pub fn add(tx: &mut Transaction<'_>, record: &AccessKeyRecord) -> Result<AccessKeyInfo, MetadataError> {
+pub fn add(
+    tx: &mut Transaction<'_>,
+    record: &AccessKeyRecord,
+) -> Result<AccessKeyInfo, MetadataError> {
     let id = record.info.id.as_str().to_owned();
     let info = AccessKeyInfo { created: tx.request.time, ..record.info.clone() };
 
@@ -181,11 +207,15 @@ pub fn of_user(view: &dyn StateReader, user: &str) -> Result<Vec<String>, StateE
 }
 
 /// Replaces the cluster's secret with one that existing access keys were made with.
-pub fn import(tx: &mut Transaction<'_>, &ImportKeySecret { secret }: &ImportKeySecret) -> Result<(), MetadataError> {
+pub fn import(
+    tx: &mut Transaction<'_>,
+    &ImportKeySecret { secret }: &ImportKeySecret,
+) -> Result<(), MetadataError> {
     let keys = ACCESS_KEYS.range(..).rows(&tx.state, LIST_PAGE_MAX)?;
     let fingerprint = secret.fingerprint();
 
-    // This also refuses the command when it is replayed from a backup, where its secret is a placeholder. The recovery then draws a new secret.
+    // This also refuses the command when it is replayed from a backup, where its secret is a
+    // placeholder. The recovery then draws a new secret.
     if !keys.iter().any(|(_, key)| key.fingerprint == fingerprint) {
         return Err(Refusal::NotFound.into());
     }

@@ -3,7 +3,8 @@
 //! A key is in one of three tables:
 //!
 //! - `HOLDERS`: the cluster accepts the key, and renews its certificates.
-//! - `USED_KEYS`: the cluster accepts the key, but renews nothing. An external authority, or someone with an issuer's key, certified it, so it must not outlast a rotation.
+//! - `USED_KEYS`: the cluster accepts the key, but renews nothing. An external authority, or
+//!   someone with an issuer's key, certified it, so it must not outlast a rotation.
 //! - `WAITING_KEYS`: the cluster refuses the key until an administrator admits it.
 
 use super::revocation::{self, is_revoked};
@@ -14,7 +15,8 @@ use crate::meta::record::RecoveryRecord;
 use crate::meta::state::{HOLDERS, ORIGINS, RECOVERY, Transaction, USED_KEYS, WAITING_KEYS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
-    AdmitKey, CredentialId, Decision, JoinRefusal, KeyHolder, Maker, Principal, RecoveryAdmin, Revoked,
+    AdmitKey, CredentialId, Decision, JoinRefusal, KeyHolder, Maker, Principal, RecoveryAdmin,
+    Revoked,
 };
 use crate::refusal::Refusal;
 use crate::time::WallTime;
@@ -30,7 +32,8 @@ pub struct PresentedKey {
     pub holder: KeyHolder,
     /// A lower bound on the time at which the root authority signed the certificate.
     ///
-    /// Absent if an issuer has signed it, because an issuer can state any time. Also absent if the request was forwarded.
+    /// Absent if an issuer has signed it, because an issuer can state any time. Also absent if the
+    /// request was forwarded.
     pub signed_after: Option<WallTime>,
     /// True if the certificate names a member of the metadata cluster.
     pub is_member: bool,
@@ -45,7 +48,9 @@ pub struct RecordKeyUse {
 
 /// Like [`RecordKeyUse`], but for a key that the recovery key has certified.
 ///
-/// The cluster renews its certificates from now on, and it replaces the current key of its node or host. But if the recovery key certified the current key more recently, the presented key is revoked instead.
+/// The cluster renews its certificates from now on, and it replaces the current key of its node or
+/// host. But if the recovery key certified the current key more recently, the presented key is
+/// revoked instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordRootKey {
     /// The key.
@@ -66,14 +71,24 @@ pub enum KeyVerdict {
 /// Decides whether the cluster accepts a key. The key must not be revoked.
 ///
 /// # Errors
-/// [`Refusal::KeyNotAdmitted`]. [`JoinRefusal::KeyInUse`] if the key is listed with another role or name.
-pub fn judge_key(view: &dyn StateReader, presented: &PresentedKey) -> Result<KeyVerdict, MetadataError> {
+/// [`Refusal::KeyNotAdmitted`]. [`JoinRefusal::KeyInUse`] if the key is listed with another role or
+/// name.
+pub fn judge_key(
+    view: &dyn StateReader,
+    presented: &PresentedKey,
+) -> Result<KeyVerdict, MetadataError> {
     let PresentedKey { key, holder, .. } = presented;
     if let Some(recorded_holder) = accepted_holder(view, *key)? {
-        let is_same_holder = recorded_holder.role == holder.role && recorded_holder.name == holder.name;
+        let is_same_holder =
+            recorded_holder.role == holder.role && recorded_holder.name == holder.name;
         // Nodes whose certificates come from an external authority may share a key.
-        let is_node = matches!(holder.role, Role::Metadata | Role::Storage) && recorded_holder.role == holder.role;
-        return if is_same_holder || is_node { Ok(KeyVerdict::Listed) } else { Err(JoinRefusal::KeyInUse.into()) };
+        let is_node = matches!(holder.role, Role::Metadata | Role::Storage)
+            && recorded_holder.role == holder.role;
+        return if is_same_holder || is_node {
+            Ok(KeyVerdict::Listed)
+        } else {
+            Err(JoinRefusal::KeyInUse.into())
+        };
     }
 
     if !needs_admission(view, presented)? {
@@ -103,7 +118,8 @@ fn accepted_holder(view: &dyn StateReader, key: KeyId) -> Result<Option<KeyHolde
 fn needs_admission(view: &dyn StateReader, presented: &PresentedKey) -> Result<bool, StateError> {
     let is_served_at_once = match presented.holder.role {
         Role::Client | Role::Admin | Role::Gateway | Role::Joiner => false,
-        // The key of a metadata node has the rights of an administrator, so only members are served at once.
+        // The key of a metadata node has the rights of an administrator, so only members are served
+        // at once.
         Role::Metadata => presented.is_member,
         Role::Storage | Role::Host => true,
     };
@@ -132,9 +148,12 @@ pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bo
         KeyVerdict::Unknown => tx.put(WAITING_KEYS, *key, holder),
     }
 
-    // Attribute a key that an issuer certified to the oldest valid issuer, so that revoking this issuer invalidates the key.
+    // Attribute a key that an issuer certified to the oldest valid issuer, so that revoking this
+    // issuer invalidates the key.
     let maker = match issuer::issuers(&tx.state)?.first() {
-        Some(oldest) if verdict == KeyVerdict::New && presented.signed_after.is_none() => Maker::Issuer(oldest.id),
+        Some(oldest) if verdict == KeyVerdict::New && presented.signed_after.is_none() => {
+            Maker::Issuer(oldest.id)
+        }
         _ => Maker::Unknown,
     };
     origin::set(tx, CredentialId::Key(*key), maker, tx.request.received)?;
@@ -142,19 +161,28 @@ pub fn record_use(tx: &mut Transaction<'_>, command: &RecordKeyUse) -> Result<bo
 }
 
 /// Executes [`RecordRootKey`]. Returns true if the cluster accepts the key.
-pub fn record_root_key(tx: &mut Transaction<'_>, command: &RecordRootKey) -> Result<bool, MetadataError> {
+pub fn record_root_key(
+    tx: &mut Transaction<'_>,
+    command: &RecordRootKey,
+) -> Result<bool, MetadataError> {
     let RecordRootKey { presented: presented @ PresentedKey { key, holder, .. } } = command;
     if accepted_holder(&tx.state, *key)?.is_none() && needs_admission(&tx.state, presented)? {
         return record_use(tx, &RecordKeyUse { presented: presented.clone() });
     }
 
     let is_new = !HOLDERS.contains(&tx.state, *key)?;
-    let made_at = presented.signed_after.map_or(tx.request.received, |signed| signed.min(tx.request.received));
+    let made_at = presented
+        .signed_after
+        .map_or(tx.request.received, |signed| signed.min(tx.request.received));
 
     // An outdated key must not replace its successor, so revoke it.
     if is_new && is_replaced_later(&tx.state, holder, made_at)? {
         if revocation::revoke(tx, &Revoked::Key(*key))? {
-            event::add(tx, tx.request.received, Decision::KeyRevoked { by: tx.request.user.clone(), key: *key })?;
+            event::add(
+                tx,
+                tx.request.received,
+                Decision::KeyRevoked { by: tx.request.user.clone(), key: *key },
+            )?;
         }
         return Ok(false);
     }
@@ -172,14 +200,21 @@ pub fn record_root_key(tx: &mut Transaction<'_>, command: &RecordRootKey) -> Res
 }
 
 /// Returns true if the recovery key certified the holder's current key after `signed_at`.
-fn is_replaced_later(view: &dyn StateReader, holder: &KeyHolder, signed_at: WallTime) -> Result<bool, StateError> {
+fn is_replaced_later(
+    view: &dyn StateReader,
+    holder: &KeyHolder,
+    signed_at: WallTime,
+) -> Result<bool, StateError> {
     let Some(current_key) = host::present_key(view, holder)? else { return Ok(false) };
     let origin = ORIGINS.get(view, CredentialId::Key(current_key))?;
     Ok(origin.is_some_and(|origin| origin.maker == Maker::RecoveryKey && origin.made > signed_at))
 }
 
 /// Admits a key for an administrator. Returns false if the cluster already accepts it.
-pub fn admit(tx: &mut Transaction<'_>, AdmitKey { key, holder }: &AdmitKey) -> Result<bool, MetadataError> {
+pub fn admit(
+    tx: &mut Transaction<'_>,
+    AdmitKey { key, holder }: &AdmitKey,
+) -> Result<bool, MetadataError> {
     if accepted_holder(&tx.state, *key)?.is_some() {
         let is_revoked = is_revoked(&tx.state, &Revoked::Key(*key))?;
         return if is_revoked { Err(Refusal::KeyRevoked { key: *key }.into()) } else { Ok(false) };
@@ -206,9 +241,11 @@ pub fn admit(tx: &mut Transaction<'_>, AdmitKey { key, holder }: &AdmitKey) -> R
 
 /// Accepts a key that an operator vouches for.
 ///
-/// If it is a user's key and the cluster signs certificates, the cluster renews its certificate from now on.
+/// If it is a user's key and the cluster signs certificates, the cluster renews its certificate
+/// from now on.
 fn accept(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) -> Result<(), StateError> {
-    if matches!(holder.role, Role::Client | Role::Admin) && !issuer::issuers(&tx.state)?.is_empty() {
+    if matches!(holder.role, Role::Client | Role::Admin) && !issuer::issuers(&tx.state)?.is_empty()
+    {
         host::put_holder(tx, key, holder);
     } else {
         tx.delete(WAITING_KEYS, key);
@@ -218,7 +255,10 @@ fn accept(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) -> Result<()
 }
 
 /// Records a recovery's administrator, who is served before the revocation lists are back.
-pub fn set_recovery_admin(tx: &mut Transaction<'_>, admin: &RecoveryAdmin) -> Result<(), StateError> {
+pub fn set_recovery_admin(
+    tx: &mut Transaction<'_>,
+    admin: &RecoveryAdmin,
+) -> Result<(), StateError> {
     let Some(recovery) = RECOVERY.get(&tx.state, ())? else { return Ok(()) };
     let RecoveryAdmin { key, name, host } = admin;
 
@@ -236,9 +276,14 @@ pub fn set_recovery_admin(tx: &mut Transaction<'_>, admin: &RecoveryAdmin) -> Re
 }
 
 /// Returns true if a key is no longer valid: it, its issuer or its user is revoked.
-pub fn is_ended(view: &dyn StateReader, key: KeyId, holder: &KeyHolder) -> Result<bool, StateError> {
+pub fn is_ended(
+    view: &dyn StateReader,
+    key: KeyId,
+    holder: &KeyHolder,
+) -> Result<bool, StateError> {
     let is_user = matches!(holder.role, Role::Client | Role::Admin);
-    Ok(origin::has_key_ended(view, key)? || is_user && is_revoked(view, &Revoked::User(holder.name.clone()))?)
+    Ok(origin::has_key_ended(view, key)?
+        || is_user && is_revoked(view, &Revoked::User(holder.name.clone()))?)
 }
 
 /// Returns the revocation lists and the admissions that are pending after a recovery.

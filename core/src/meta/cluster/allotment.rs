@@ -10,7 +10,12 @@ pub fn of_caller(tx: &Transaction<'_>, resource: Resource) -> Result<u64, StateE
 }
 
 /// Adds `difference` to a user's consumption of a resource.
-pub fn add(tx: &mut Transaction<'_>, user: &str, resource: Resource, difference: i64) -> Result<(), StateError> {
+pub fn add(
+    tx: &mut Transaction<'_>,
+    user: &str,
+    resource: Resource,
+    difference: i64,
+) -> Result<(), StateError> {
     if difference == 0 {
         return Ok(());
     }

@@ -1,6 +1,9 @@
 //! Tracks the position of the metadata in its history, and stops the metadata if it is an old copy.
 //!
-//! The state stores the last position of every leadership. So it can decide whether it contains any given [`LogPosition`], however old. If a node has a position that the state lacks, committed entries were lost. The state then refuses all commands and stops its clock, so that nothing expires. Only a recovery ends that.
+//! The state stores the last position of every leadership. So it can decide whether it contains any
+//! given [`LogPosition`], however old. If a node has a position that the state lacks, committed
+//! entries were lost. The state then refuses all commands and stops its clock, so that nothing
+//! expires. Only a recovery ends that.
 
 use super::query;
 use crate::id::NodeName;
@@ -14,7 +17,8 @@ use serde::{Deserialize, Serialize};
 /// Returns false if the state is an old copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmPosition {
-    /// The node that knows the position: a storage node that got it from a leader, or a metadata node that applied the log up to it.
+    /// The node that knows the position: a storage node that got it from a leader, or a metadata
+    /// node that applied the log up to it.
     pub witness: NodeName,
     /// The position. If it is from a storage node, the leader has checked its signature.
     pub position: LogPosition,
@@ -42,7 +46,8 @@ pub fn has_position(view: &dyn StateReader, position: LogPosition) -> Result<boo
 
 /// Returns true if the state has another node's position. Otherwise marks the state as outdated.
 ///
-/// This check must go through the log: a deposed leader also lacks its successor's positions, but cannot commit an entry.
+/// This check must go through the log: a deposed leader also lacks its successor's positions, but
+/// cannot commit an entry.
 pub fn confirm(tx: &mut Transaction<'_>, command: &ConfirmPosition) -> Result<bool, MetadataError> {
     let is_known = has_position(&tx.state, command.position)?;
     if !is_known {

@@ -1,6 +1,7 @@
 //! Lets machines and users join: redeems invitations, and assigns names and ids to new keys.
 //!
-//! A known key keeps its name, and a request without a new key does not use up the invitation. So an interrupted `join` can be repeated.
+//! A known key keeps its name, and a request without a new key does not use up the invitation. So
+//! an interrupted `join` can be repeated.
 
 use super::storage_nodes::StorageNodes;
 use super::{event, invitation, issuer, origin, returned_lists, revocation};
@@ -10,10 +11,13 @@ use crate::limit::{HOST_NODES_MAX, JOINED_NODES_MAX, TROUBLED_NODES_MAX};
 use crate::location::Location;
 use crate::meta::record::HostRecord;
 use crate::meta::state::HOST_DESCRIPTIONS;
-use crate::meta::state::{HOLDERS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction, USED_KEYS, WAITING_KEYS};
+use crate::meta::state::{
+    HOLDERS, HOSTS, INVITATIONS, LAST_NUMBERS, NODES, Transaction, USED_KEYS, WAITING_KEYS,
+};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
-    CredentialId, Decision, InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, Maker, NodeMode, RemoveHost, Revoked,
+    CredentialId, Decision, InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, Maker, NodeMode,
+    RemoveHost, Revoked,
 };
 use crate::model::{DescribeHost, HostDescription};
 use crate::quorum::Topology;
@@ -24,7 +28,8 @@ use std::collections::BTreeSet;
 
 /// The roles whose names are numbers.
 const NUMBERED: [Role; 4] = [Role::Host, Role::Metadata, Role::Storage, Role::Gateway];
-/// How many numbers of each role a recovery skips, because machines may have joined since the state was saved.
+/// How many numbers of each role a recovery skips, because machines may have joined since the state
+/// was saved.
 const SKIPPED_NUMBERS: u64 = 1000;
 /// The number of characters to which a duplicate host name is cut before a number is appended.
 const NAME_STEM_MAX: usize = 40;
@@ -69,8 +74,11 @@ pub fn enrol(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Enrolment, Met
     let Enrol { sender, holder, nodes, now, .. } = command;
 
     // A host that adds disks needs no invitation, unless it runs only gateways.
-    let invitation =
-        if sender == holder { None } else { Some(invitation::valid_invitation(&tx.state, *sender, *now)?) };
+    let invitation = if sender == holder {
+        None
+    } else {
+        Some(invitation::valid_invitation(&tx.state, *sender, *now)?)
+    };
     let role = match &invitation {
         Some(invitation) => invitation.role.clone(),
         None => {
@@ -86,7 +94,10 @@ pub fn enrol(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Enrolment, Met
     // Record the origin of each new key.
     let maker = match &invitation {
         Some(invitation) => invitation::maker_of(invitation),
-        None => Maker::Key { key: *sender, name: format!("{}/{}", Role::Host, host_of(&tx.state, *sender)?.0) },
+        None => Maker::Key {
+            key: *sender,
+            name: format!("{}/{}", Role::Host, host_of(&tx.state, *sender)?.0),
+        },
     };
     let mut is_new = false;
     for key in nodes.iter().map(|(_, key)| key).chain([holder]) {
@@ -108,7 +119,9 @@ pub fn enrol(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Enrolment, Met
     let holders = match role {
         InvitedRole::User(name) => vec![add_user_key(tx, *holder, user(Role::Client, name))?],
         InvitedRole::Admin(name) => vec![add_user_key(tx, *holder, user(Role::Admin, name))?],
-        InvitedRole::Storage | InvitedRole::Metadata | InvitedRole::Gateway => add_nodes(tx, command)?,
+        InvitedRole::Storage | InvitedRole::Metadata | InvitedRole::Gateway => {
+            add_nodes(tx, command)?
+        }
     };
     Ok(Enrolment { holders, is_new })
 }
@@ -122,7 +135,9 @@ fn check_roles(invited: &InvitedRole, nodes: &[(Role, KeyId)]) -> Result<(), Ref
     let count = |role| nodes.iter().filter(|(node_role, _)| *node_role == role).count();
     let fits = match invited {
         InvitedRole::Storage => count(Role::Storage) == nodes.len() && !nodes.is_empty(),
-        InvitedRole::Metadata => count(Role::Metadata) == 1 && count(Role::Storage) == nodes.len() - 1,
+        InvitedRole::Metadata => {
+            count(Role::Metadata) == 1 && count(Role::Storage) == nodes.len() - 1
+        }
         InvitedRole::Gateway => count(Role::Gateway) == 1 && nodes.len() == 1,
         InvitedRole::User(_) | InvitedRole::Admin(_) => nodes.is_empty(),
     };
@@ -150,7 +165,11 @@ fn existing_holder(
 }
 
 /// Records a user's key. Fails if the key belongs to another holder.
-fn add_user_key(tx: &mut Transaction<'_>, key: KeyId, user: KeyHolder) -> Result<KeyHolder, MetadataError> {
+fn add_user_key(
+    tx: &mut Transaction<'_>,
+    key: KeyId,
+    user: KeyHolder,
+) -> Result<KeyHolder, MetadataError> {
     existing_holder(tx, key, |holder| *holder == user)?;
     put_holder(tx, key, &user);
     Ok(user)
@@ -158,7 +177,8 @@ fn add_user_key(tx: &mut Transaction<'_>, key: KeyId, user: KeyHolder) -> Result
 
 /// Adds nodes to a new or known host. Returns the holders of the host's key and the nodes' keys.
 fn add_nodes(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Vec<KeyHolder>, MetadataError> {
-    let host_holder = match existing_holder(tx, command.holder, |holder| holder.role == Role::Host)? {
+    let host_holder = match existing_holder(tx, command.holder, |holder| holder.role == Role::Host)?
+    {
         Some(host_holder) if host_holder.host.is_some() => host_holder,
         _ => add_host(tx, command)?,
     };
@@ -167,8 +187,9 @@ fn add_nodes(tx: &mut Transaction<'_>, command: &Enrol) -> Result<Vec<KeyHolder>
     let mut holders = vec![host_holder.clone()];
     for &(role, key) in &command.nodes {
         // A node that the root key has certified already has an id, but no host yet.
-        let fits =
-            |holder: &KeyHolder| holder.role == role && (holder.host == host_holder.host || holder.host.is_none());
+        let fits = |holder: &KeyHolder| {
+            holder.role == role && (holder.host == host_holder.host || holder.host.is_none())
+        };
         let id = match existing_holder(tx, key, fits)? {
             Some(holder) => keep_number(tx, holder.node().ok_or(JoinRefusal::KeyInUse)?)?,
             None => draw_number(tx, role)?,
@@ -210,7 +231,11 @@ fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, Meta
         name = format!("{stem}-{id}");
     }
 
-    tx.put(HOSTS, name.clone(), &HostRecord { key: Some(command.holder), nodes: Default::default() });
+    tx.put(
+        HOSTS,
+        name.clone(),
+        &HostRecord { key: Some(command.holder), nodes: Default::default() },
+    );
     let holder = KeyHolder { role: Role::Host, name: id.to_string(), host: Some(name) };
     put_holder(tx, command.holder, &holder);
     Ok(holder)
@@ -218,7 +243,8 @@ fn add_host(tx: &mut Transaction<'_>, command: &Enrol) -> Result<KeyHolder, Meta
 
 /// Records a key, and attaches it to the host that its certificate names.
 ///
-/// This lets a machine rejoin after a recovery lost its record, or after it lost its keys. A replaced key is never attached to its host again.
+/// This lets a machine rejoin after a recovery lost its record, or after it lost its keys. A
+/// replaced key is never attached to its host again.
 pub fn record_holder(
     tx: &mut Transaction<'_>,
     RecordHolder { key, holder }: &RecordHolder,
@@ -241,10 +267,14 @@ pub fn record_holder(
                 return Err(JoinRefusal::NameInUse.into());
             }
 
-            // A metadata node's key has signed the revocations that storage nodes return after a recovery. At format level 1, it therefore stays valid until an operator revokes it. Keep its record, so that it stays listed and is not recorded again.
+            // A metadata node's key has signed the revocations that storage nodes return after a
+            // recovery. At format level 1, it therefore stays valid until an operator revokes it.
+            // Keep its record, so that it stays listed and is not recorded again.
             if holder.role != Role::Metadata {
                 retire_key(tx, old_key)?;
-            } else if tx.has(Behaviour::AllCredentialsRevoked) && revocation::revoke(tx, &Revoked::Key(old_key))? {
+            } else if tx.has(Behaviour::AllCredentialsRevoked)
+                && revocation::revoke(tx, &Revoked::Key(old_key))?
+            {
                 returned_lists::keep_signatures(tx, old_key)?;
             }
         } else if host.nodes.len() > HOST_NODES_MAX {
@@ -261,7 +291,10 @@ pub fn record_holder(
 }
 
 /// Returns the current key of a host, or of one of its nodes.
-pub fn present_key(view: &dyn StateReader, holder: &KeyHolder) -> Result<Option<KeyId>, StateError> {
+pub fn present_key(
+    view: &dyn StateReader,
+    holder: &KeyHolder,
+) -> Result<Option<KeyId>, StateError> {
     let Some(name) = &holder.host else { return Ok(None) };
     let Some(host) = HOSTS.get(view, name.clone())? else { return Ok(None) };
 
@@ -281,7 +314,10 @@ pub fn put_holder(tx: &mut Transaction<'_>, key: KeyId, holder: &KeyHolder) {
 }
 
 /// Marks a node's id as taken, so that [`draw_number`] never returns it.
-fn keep_number(tx: &mut Transaction<'_>, NodeName { role, id }: NodeName) -> Result<NodeId, MetadataError> {
+fn keep_number(
+    tx: &mut Transaction<'_>,
+    NodeName { role, id }: NodeName,
+) -> Result<NodeId, MetadataError> {
     if tx.get(LAST_NUMBERS, role.to_string())? < Some(id.0) {
         tx.put(LAST_NUMBERS, role.to_string(), &id.0);
     }
@@ -301,7 +337,8 @@ fn draw_number(tx: &mut Transaction<'_>, role: Role) -> Result<NodeId, MetadataE
 
 /// Guards against joins that a recovery has lost.
 ///
-/// Skips the ids that may have been assigned since the state was saved. Drops the invitations, which may have been used up or revoked since.
+/// Skips the ids that may have been assigned since the state was saved. Drops the invitations,
+/// which may have been used up or revoked since.
 pub fn forget_recent(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     if LAST_NUMBERS.contains(&tx.state, Role::Host.to_string())? {
         for role in NUMBERED {
@@ -331,20 +368,31 @@ pub fn host_of(view: &dyn StateReader, key: KeyId) -> Result<(String, HostRecord
 /// # Errors
 /// The state cannot be read.
 pub fn nodes_of_host(view: &dyn StateReader, name: &str) -> Result<Vec<NodeName>, StateError> {
-    Ok(HOSTS.get(view, name.to_owned())?.into_iter().flat_map(|host| host.nodes.into_keys()).collect())
+    Ok(HOSTS
+        .get(view, name.to_owned())?
+        .into_iter()
+        .flat_map(|host| host.nodes.into_keys())
+        .collect())
 }
 
 /// Returns up to [`TROUBLED_NODES_MAX`] storage nodes that belong to no host.
 ///
-/// This happens if a recovery lost the record of their join. A cluster with an external authority records no hosts, so its result is empty.
+/// This happens if a recovery lost the record of their join. A cluster with an external authority
+/// records no hosts, so its result is empty.
 ///
 /// # Errors
 /// The state cannot be read.
-pub fn nodes_without_host(view: &dyn StateReader, nodes: &StorageNodes) -> Result<Vec<NodeId>, StateError> {
+pub fn nodes_without_host(
+    view: &dyn StateReader,
+    nodes: &StorageNodes,
+) -> Result<Vec<NodeId>, StateError> {
     let hosts = HOSTS.range(..).rows(view, usize::MAX)?;
-    let hosted_nodes: BTreeSet<NodeName> = hosts.into_iter().flat_map(|(_, host)| host.nodes.into_keys()).collect();
+    let hosted_nodes: BTreeSet<NodeName> =
+        hosts.into_iter().flat_map(|(_, host)| host.nodes.into_keys()).collect();
 
-    let is_lost = |node: &NodeId| !hosted_nodes.is_empty() && !hosted_nodes.contains(&NodeName::storage(*node));
+    let is_lost = |node: &NodeId| {
+        !hosted_nodes.is_empty() && !hosted_nodes.contains(&NodeName::storage(*node))
+    };
     Ok(nodes.iter().map(|record| record.node).filter(is_lost).take(TROUBLED_NODES_MAX).collect())
 }
 
@@ -364,7 +412,10 @@ pub fn describe(
 ///
 /// # Errors
 /// The state cannot be read.
-pub fn host_description(view: &dyn StateReader, name: &str) -> Result<Option<HostDescription>, StateError> {
+pub fn host_description(
+    view: &dyn StateReader,
+    name: &str,
+) -> Result<Option<HostDescription>, StateError> {
     HOST_DESCRIPTIONS.get(view, name.to_owned())
 }
 
@@ -378,8 +429,12 @@ pub fn host_names(view: &dyn StateReader) -> Result<Vec<String>, StateError> {
 
 /// Removes a host, and revokes its keys.
 ///
-/// User keys that were made on the host are revoked too, unless the host removes itself. The leader has checked that the host runs no member of the metadata cluster.
-pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Result<(), MetadataError> {
+/// User keys that were made on the host are revoked too, unless the host removes itself. The leader
+/// has checked that the host runs no member of the metadata cluster.
+pub fn remove(
+    tx: &mut Transaction<'_>,
+    RemoveHost { name }: &RemoveHost,
+) -> Result<(), MetadataError> {
     let host = tx.get(HOSTS, name.clone())?.ok_or(JoinRefusal::UnknownHost)?;
     for node in host.nodes.keys().filter(|node| node.role == Role::Storage) {
         if tx.node(node.id)?.is_some_and(|record| record.mode != NodeMode::Removed) {
@@ -399,7 +454,11 @@ pub fn remove(tx: &mut Transaction<'_>, RemoveHost { name }: &RemoveHost) -> Res
                 return Err(Refusal::OwnKeyOnHost.into());
             }
             if revocation::revoke(tx, &Revoked::Key(key))? {
-                event::add(tx, tx.request.received, Decision::KeyRevoked { by: tx.request.user.clone(), key })?;
+                event::add(
+                    tx,
+                    tx.request.received,
+                    Decision::KeyRevoked { by: tx.request.user.clone(), key },
+                )?;
             }
         }
     }

@@ -7,7 +7,8 @@ use crate::limit::INVITATIONS_MAX;
 use crate::meta::state::{INVITATIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
-    CredentialId, InvitationInfo, InvitedRole, JoinRefusal, Maker, Principal, RevokeInvitation, Revoked,
+    CredentialId, InvitationInfo, InvitedRole, JoinRefusal, Maker, Principal, RevokeInvitation,
+    Revoked,
 };
 use crate::refusal::Refusal;
 use crate::time::WallTime;
@@ -23,7 +24,10 @@ pub struct AddInvitation {
 }
 
 /// Executes [`AddInvitation`].
-pub fn add(tx: &mut Transaction<'_>, AddInvitation { info, now }: &AddInvitation) -> Result<bool, MetadataError> {
+pub fn add(
+    tx: &mut Transaction<'_>,
+    AddInvitation { info, now }: &AddInvitation,
+) -> Result<bool, MetadataError> {
     if INVITATIONS.contains(&tx.state, info.key)? {
         return Ok(false);
     }
@@ -55,7 +59,10 @@ pub fn maker_of(info: &InvitationInfo) -> Maker {
 }
 
 /// Revokes an invitation. Returns false if it was already revoked.
-pub fn revoke(tx: &mut Transaction<'_>, &RevokeInvitation { key }: &RevokeInvitation) -> Result<bool, MetadataError> {
+pub fn revoke(
+    tx: &mut Transaction<'_>,
+    &RevokeInvitation { key }: &RevokeInvitation,
+) -> Result<bool, MetadataError> {
     let info = tx.get(INVITATIONS, key)?.ok_or(JoinRefusal::UnknownInvitation)?;
     let is_new = !info.is_revoked;
     tx.put(INVITATIONS, key, &InvitationInfo { is_revoked: true, ..info });
@@ -67,17 +74,27 @@ pub fn revoke(tx: &mut Transaction<'_>, &RevokeInvitation { key }: &RevokeInvita
 /// # Errors
 /// The state cannot be read.
 pub fn invitations(view: &dyn StateReader) -> Result<Vec<InvitationInfo>, StateError> {
-    Ok(INVITATIONS.range(..).rows(view, INVITATIONS_MAX)?.into_iter().map(|(_, info)| info).collect())
+    Ok(INVITATIONS
+        .range(..)
+        .rows(view, INVITATIONS_MAX)?
+        .into_iter()
+        .map(|(_, info)| info)
+        .collect())
 }
 
 /// Returns the invitation with this key, if it is valid at the time `now`. It may be used up.
 ///
 /// # Errors
 /// A [`JoinRefusal`] that says why the invitation is invalid.
-pub fn valid_invitation(view: &dyn StateReader, key: KeyId, now: WallTime) -> Result<InvitationInfo, MetadataError> {
+pub fn valid_invitation(
+    view: &dyn StateReader,
+    key: KeyId,
+    now: WallTime,
+) -> Result<InvitationInfo, MetadataError> {
     let info = INVITATIONS.get(view, key)?.ok_or(JoinRefusal::UnknownInvitation)?;
 
-    // Check the inviter too, so that a removed admin or a key thief cannot return with an invitation made in advance.
+    // Check the inviter too, so that a removed admin or a key thief cannot return with an
+    // invitation made in advance.
     if info.is_revoked
         || is_revoked(view, &Revoked::User(info.by.clone()))?
         || origin::has_key_ended(view, info.by_key)?

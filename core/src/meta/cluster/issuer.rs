@@ -1,6 +1,8 @@
 //! The issuer (the cluster's intermediate certificate authority), and the keys it certifies.
 //!
-//! An attacker with an earlier issuer's key can forge certificates, but lacks the holders' private keys. So a renewal trusts only the cluster's record of a key, and ignores the contents of the old certificate.
+//! An attacker with an earlier issuer's key can forge certificates, but lacks the holders' private
+//! keys. So a renewal trusts only the cluster's record of a key, and ignores the contents of the
+//! old certificate.
 
 use super::revocation::{is_revoked, revoke};
 use super::{admission, origin};
@@ -9,7 +11,9 @@ use crate::limit::{ISSUERS_MAX, LIST_PAGE_MAX};
 use crate::meta::record::{IssuerRecord, SecretRecord};
 use crate::meta::state::{HOLDERS, HOSTS, ISSUER, NODES, SECRETS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{CredentialId, IssuerInfo, JoinRefusal, KeyHolder, NodeMode, RevokeIssuers, Revoked, SetIssuer};
+use crate::model::{
+    CredentialId, IssuerInfo, JoinRefusal, KeyHolder, NodeMode, RevokeIssuers, Revoked, SetIssuer,
+};
 use crate::refusal::Refusal;
 
 /// Replaces the issuer. The leader has checked its certificate.
@@ -32,15 +36,21 @@ pub fn set(tx: &mut Transaction<'_>, command: &SetIssuer) -> Result<(), Metadata
 /// Completes a rotation: revokes all issuers before the given one, and returns their ids.
 ///
 /// Does nothing if a later rotation has already completed.
-pub fn revoke_earlier(tx: &mut Transaction<'_>, command: &RevokeIssuers) -> Result<Vec<KeyId>, MetadataError> {
+pub fn revoke_earlier(
+    tx: &mut Transaction<'_>,
+    command: &RevokeIssuers,
+) -> Result<Vec<KeyId>, MetadataError> {
     let mut earlier_ids: Vec<KeyId> = issuers(&tx.state)?.iter().map(|issuer| issuer.id).collect();
-    let Some(position) = earlier_ids.iter().position(|id| *id == command.before) else { return Ok(Vec::new()) };
+    let Some(position) = earlier_ids.iter().position(|id| *id == command.before) else {
+        return Ok(Vec::new());
+    };
     earlier_ids.truncate(position);
     for id in &earlier_ids {
         revoke(tx, &Revoked::Key(*id))?;
     }
 
-    // After a recovery, also revoke the issuers of earlier histories, which this state may not know.
+    // After a recovery, also revoke the issuers of earlier histories, which this state may not
+    // know.
     let history = ISSUER.referred(&tx.state, ())?.history;
     if history != History::default() {
         revoke(tx, &Revoked::IssuersBefore(history))?;
@@ -78,18 +88,29 @@ pub fn issuers(view: &dyn StateReader) -> Result<Vec<IssuerInfo>, StateError> {
 /// # Errors
 /// [`JoinRefusal::NoIssuer`], [`JoinRefusal::IssuerLost`].
 pub fn signing_issuer(view: &dyn StateReader) -> Result<SetIssuer, MetadataError> {
-    let IssuerRecord { certificate, issuers, .. } = ISSUER.get(view, ())?.ok_or(JoinRefusal::NoIssuer)?;
+    let IssuerRecord { certificate, issuers, .. } =
+        ISSUER.get(view, ())?.ok_or(JoinRefusal::NoIssuer)?;
     let id = issuers.last().ok_or_else(|| ISSUER.damaged(()))?.id;
-    Ok(SetIssuer { certificate, id, key: SecretRecord::read(view)?.issuer.ok_or(JoinRefusal::IssuerLost)? })
+    Ok(SetIssuer {
+        certificate,
+        id,
+        key: SecretRecord::read(view)?.issuer.ok_or(JoinRefusal::IssuerLost)?,
+    })
 }
 
 /// Returns true if the cluster has replaced `issuer`, which was made in the history `made_in`.
 ///
-/// A metadata node with a certificate from that issuer should then sign a new one. An unknown issuer may be newer than this state, so it counts as replaced only if it is from an earlier history.
+/// A metadata node with a certificate from that issuer should then sign a new one. An unknown
+/// issuer may be newer than this state, so it counts as replaced only if it is from an earlier
+/// history.
 ///
 /// # Errors
 /// The state cannot be read.
-pub fn is_replaced(view: &dyn StateReader, issuer: KeyId, made_in: History) -> Result<bool, StateError> {
+pub fn is_replaced(
+    view: &dyn StateReader,
+    issuer: KeyId,
+    made_in: History,
+) -> Result<bool, StateError> {
     let Some(record) = ISSUER.get(view, ())? else { return Ok(false) };
     let mut earlier_issuers = record.issuers.iter().rev().skip(1);
     Ok(made_in < record.history || earlier_issuers.any(|earlier| earlier.id == issuer))
@@ -98,7 +119,8 @@ pub fn is_replaced(view: &dyn StateReader, issuer: KeyId, made_in: History) -> R
 /// Returns the holder of a key, if the cluster may renew its certificate.
 ///
 /// # Errors
-/// [`JoinRefusal::UnknownKey`], [`Refusal::NodeRemoved`], and [`Refusal::Revoked`], also for a key that its host has replaced.
+/// [`JoinRefusal::UnknownKey`], [`Refusal::NodeRemoved`], and [`Refusal::Revoked`], also for a key
+/// that its host has replaced.
 pub fn renewable_holder(view: &dyn StateReader, key: KeyId) -> Result<KeyHolder, MetadataError> {
     let holder = HOLDERS.get(view, key)?.ok_or(JoinRefusal::UnknownKey)?;
     if admission::is_ended(view, key, &holder)? || is_replaced_member_key(view, key, &holder)? {
@@ -114,16 +136,25 @@ pub fn renewable_holder(view: &dyn StateReader, key: KeyId) -> Result<KeyHolder,
 }
 
 /// Returns true if `key` belonged to a metadata node, but its host no longer lists it.
-pub fn is_replaced_member_key(view: &dyn StateReader, key: KeyId, holder: &KeyHolder) -> Result<bool, StateError> {
+pub fn is_replaced_member_key(
+    view: &dyn StateReader,
+    key: KeyId,
+    holder: &KeyHolder,
+) -> Result<bool, StateError> {
     let (Role::Metadata, Some(name)) = (holder.role, &holder.host) else { return Ok(false) };
-    Ok(HOSTS.get(view, name.clone())?.is_none_or(|host| host.nodes.values().all(|current| *current != key)))
+    Ok(HOSTS
+        .get(view, name.clone())?
+        .is_none_or(|host| host.nodes.values().all(|current| *current != key)))
 }
 
 /// Returns up to [`LIST_PAGE_MAX`] certified keys that follow the key `after`.
 ///
 /// # Errors
 /// The state cannot be read.
-pub fn holders(view: &dyn StateReader, after: Option<KeyId>) -> Result<Vec<(KeyId, KeyHolder)>, StateError> {
+pub fn holders(
+    view: &dyn StateReader,
+    after: Option<KeyId>,
+) -> Result<Vec<(KeyId, KeyHolder)>, StateError> {
     HOLDERS.range(..).after_key(after).rows(view, LIST_PAGE_MAX)
 }
 

@@ -58,12 +58,21 @@ pub struct RegisterNode {
 pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), MetadataError> {
     let Initialise { cluster, settings, secret, level } = command.clone();
     if let Some(record) = tx.get(CLUSTER, ())? {
-        return if record.cluster.id == cluster { Ok(()) } else { Err(Refusal::WrongCluster.into()) };
+        return if record.cluster.id == cluster {
+            Ok(())
+        } else {
+            Err(Refusal::WrongCluster.into())
+        };
     }
     settings.check().map_err(Refusal::from)?;
 
-    let record =
-        ClusterRecord { cluster: cluster.into(), skipped: Vec::new(), skipped_time: Vec::new(), settings, level };
+    let record = ClusterRecord {
+        cluster: cluster.into(),
+        skipped: Vec::new(),
+        skipped_time: Vec::new(),
+        settings,
+        level,
+    };
     tx.state.level = level;
     tx.put(CLUSTER, (), &record);
     tx.put(SECRETS, (), &SecretRecord::new(secret));
@@ -71,7 +80,10 @@ pub fn initialise(tx: &mut Transaction<'_>, command: &Initialise) -> Result<(), 
 }
 
 /// Changes cluster settings. The default replication must not exceed the number of nodes.
-pub fn change_settings(tx: &mut Transaction<'_>, change: &ChangeSettings) -> Result<ClusterSettings, MetadataError> {
+pub fn change_settings(
+    tx: &mut Transaction<'_>,
+    change: &ChangeSettings,
+) -> Result<ClusterSettings, MetadataError> {
     let cluster = tx.cluster()?;
     let keys: BTreeSet<SettingKey> = change.changes.iter().map(|change| change.key).collect();
     if keys.is_empty() || keys.len() != change.changes.len() {
@@ -82,9 +94,11 @@ pub fn change_settings(tx: &mut Transaction<'_>, change: &ChangeSettings) -> Res
     let replication = settings.replication;
     let nodes = tx.counters.storage_nodes;
     if keys.contains(&SettingKey::Replication) && u64::from(replication) > nodes {
-        return Err(
-            Refusal::TooManyCopies { asked: replication, nodes: u32::try_from(nodes).unwrap_or(u32::MAX) }.into()
-        );
+        return Err(Refusal::TooManyCopies {
+            asked: replication,
+            nodes: u32::try_from(nodes).unwrap_or(u32::MAX),
+        }
+        .into());
     }
 
     // A stricter write quorum counts as a loss, so that commits check their replicas again.
@@ -98,10 +112,15 @@ pub fn change_settings(tx: &mut Transaction<'_>, change: &ChangeSettings) -> Res
 
 /// Registers a newly started storage node, and returns its incarnation.
 ///
-/// If the node has a different store (data directory) than before, its generation increases. All replicas on the old store then stop counting, without any change to their records.
+/// If the node has a different store (data directory) than before, its generation increases. All
+/// replicas on the old store then stop counting, without any change to their records.
 ///
-/// A removed node is refused, whatever its store. So is a build that does not support the cluster's format level.
-pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Incarnation, MetadataError> {
+/// A removed node is refused, whatever its store. So is a build that does not support the cluster's
+/// format level.
+pub fn register(
+    tx: &mut Transaction<'_>,
+    command: &RegisterNode,
+) -> Result<Incarnation, MetadataError> {
     let RegisterNode { node, boot, store, address, location, build } = command.clone();
     if !location.names().into_iter().all(Location::is_name) {
         return Err(Refusal::Malformed.into());
@@ -138,7 +157,18 @@ pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Inca
     tx.put(
         NODES,
         node,
-        &NodeRecord { node, incarnation, store, boot, address, generation, drops, mode, location, build },
+        &NodeRecord {
+            node,
+            incarnation,
+            store,
+            boot,
+            address,
+            generation,
+            drops,
+            mode,
+            location,
+            build,
+        },
     );
 
     if is_new || has_moved {
@@ -149,13 +179,16 @@ pub fn register(tx: &mut Transaction<'_>, command: &RegisterNode) -> Result<Inca
 
 /// Recounts the failure domains after a node has joined, moved or left.
 fn count_domains(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
-    let nodes = query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode != NodeMode::Removed);
+    let nodes =
+        query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode != NodeMode::Removed);
     let domains: Vec<Domains> = nodes.map(|node| node.location.domains()).collect();
     let new_topology = tx.counters.topology.with_nodes(&domains);
     let old_topology = std::mem::replace(&mut tx.counters.topology, new_topology);
 
-    // With more domains, chunks of open uploads may no longer have a write quorum. Count a loss, so that their commits check them again.
-    let strictest_quorum = |topology| WriteQuorum::new(REPLICATION_MAX, topology, &ClusterSettings::default());
+    // With more domains, chunks of open uploads may no longer have a write quorum. Count a loss, so
+    // that their commits check them again.
+    let strictest_quorum =
+        |topology| WriteQuorum::new(REPLICATION_MAX, topology, &ClusterSettings::default());
     if strictest_quorum(old_topology) != strictest_quorum(new_topology) {
         tx.counters.losses += 1;
     }
@@ -164,7 +197,8 @@ fn count_domains(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
 
 /// Changes the mode of a storage node.
 ///
-/// A removal works like a replaced store: all replicas stop counting, and reports from the running process are refused. It deletes nothing, so a removed node can be made active again.
+/// A removal works like a replaced store: all replicas stop counting, and reports from the running
+/// process are refused. It deletes nothing, so a removed node can be made active again.
 pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), MetadataError> {
     let SetNodeMode { node, mode, .. } = *command;
     let mut record = tx.node(node)?.ok_or(Refusal::UnknownNode)?;
@@ -172,9 +206,16 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
     // Before a drain or a removal, check that enough other nodes remain.
     if record.mode.stays() && !mode.stays() {
         let replication = tx.cluster()?.settings.replication;
-        let others = query::all_nodes(&tx.state)?.into_iter().filter(|other| other.node != node && other.mode.stays());
+        let others = query::all_nodes(&tx.state)?
+            .into_iter()
+            .filter(|other| other.node != node && other.mode.stays());
         let others: Vec<Domains> = others.map(|other| other.location.domains()).collect();
-        maintenance::check_left(replication, query::quorum(&tx.state, replication)?, &others, mode)?;
+        maintenance::check_left(
+            replication,
+            query::quorum(&tx.state, replication)?,
+            &others,
+            mode,
+        )?;
     }
 
     let joins_or_leaves = (record.mode == NodeMode::Removed) != (mode == NodeMode::Removed);
@@ -200,15 +241,26 @@ pub fn set_mode(tx: &mut Transaction<'_>, command: &SetNodeMode) -> Result<(), M
 ///
 /// # Errors
 /// The state cannot be read.
-pub fn excused_members(view: &dyn StateReader, role: Role, now: ClusterTime) -> Result<Vec<NodeId>, StateError> {
+pub fn excused_members(
+    view: &dyn StateReader,
+    role: Role,
+    now: ClusterTime,
+) -> Result<Vec<NodeId>, StateError> {
     let excused = EXCUSED_MEMBERS.get(view, ())?.unwrap_or_default().0;
-    Ok(excused.into_iter().filter(|(node, until)| node.role == role && *until > now).map(|(node, _)| node.id).collect())
+    Ok(excused
+        .into_iter()
+        .filter(|(node, until)| node.role == role && *until > now)
+        .map(|(node, _)| node.id)
+        .collect())
 }
 
 /// Begins or ends the maintenance of metadata nodes and gateways.
 ///
 /// Returns all metadata nodes that are now in maintenance.
-pub fn excuse_members(tx: &mut Transaction<'_>, command: &ExcuseMembers) -> Result<Vec<NodeId>, MetadataError> {
+pub fn excuse_members(
+    tx: &mut Transaction<'_>,
+    command: &ExcuseMembers,
+) -> Result<Vec<NodeId>, MetadataError> {
     let mut excused = tx.get(EXCUSED_MEMBERS, ())?.unwrap_or_default();
     excused.0.extend(command.nodes.iter().map(|node| (*node, command.until)));
     excused.0.retain(|_, until| *until > tx.counters.time);
@@ -217,5 +269,10 @@ pub fn excuse_members(tx: &mut Transaction<'_>, command: &ExcuseMembers) -> Resu
     }
 
     tx.put(EXCUSED_MEMBERS, (), &excused);
-    Ok(excused.0.into_keys().filter(|node| node.role == Role::Metadata).map(|node| node.id).collect())
+    Ok(excused
+        .0
+        .into_keys()
+        .filter(|node| node.role == Role::Metadata)
+        .map(|node| node.id)
+        .collect())
 }

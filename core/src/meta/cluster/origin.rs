@@ -14,7 +14,12 @@ use crate::refusal::Refusal;
 use crate::time::WallTime;
 
 /// Records the maker of a credential. Keeps the host that is already recorded for it.
-pub fn set(tx: &mut Transaction<'_>, id: CredentialId, maker: Maker, made: WallTime) -> Result<(), StateError> {
+pub fn set(
+    tx: &mut Transaction<'_>,
+    id: CredentialId,
+    maker: Maker,
+    made: WallTime,
+) -> Result<(), StateError> {
     if tx.has(Behaviour::CredentialOrigins) {
         let host = ORIGINS.get(&tx.state, id.clone())?.and_then(|earlier| earlier.host);
         tx.put(ORIGINS, id, &OriginRecord { maker, made, time: tx.counters.time, host });
@@ -32,7 +37,9 @@ pub fn set_to_caller(tx: &mut Transaction<'_>, id: CredentialId) -> Result<(), S
 
     let maker = match tx.request.credential.clone() {
         Some(CredentialId::Key(key)) => Maker::Key { key, name: tx.request.user.clone() },
-        Some(other) => ORIGINS.get(&tx.state, other)?.map(|origin| origin.maker).unwrap_or_default(),
+        Some(other) => {
+            ORIGINS.get(&tx.state, other)?.map(|origin| origin.maker).unwrap_or_default()
+        }
         None => Maker::Unknown,
     };
     set(tx, id, maker, tx.request.received)
@@ -48,7 +55,9 @@ pub fn delete(tx: &mut Transaction<'_>, id: CredentialId) {
 /// Returns true if the key that made a credential is no longer valid, or its user is removed.
 pub fn is_maker_revoked(view: &dyn StateReader, id: CredentialId) -> Result<bool, StateError> {
     match ORIGINS.get(view, id)?.map(|origin| origin.maker) {
-        Some(Maker::Key { key, name }) => Ok(has_key_ended(view, key)? || is_revoked(view, &Revoked::User(name))?),
+        Some(Maker::Key { key, name }) => {
+            Ok(has_key_ended(view, key)? || is_revoked(view, &Revoked::User(name))?)
+        }
         Some(Maker::Unknown | Maker::RecoveryKey | Maker::Issuer(_)) | None => Ok(false),
     }
 }
@@ -68,8 +77,13 @@ pub fn has_key_ended(view: &dyn StateReader, key: KeyId) -> Result<bool, StateEr
 }
 
 /// Records the host of the caller's key.
-pub fn set_own_host(tx: &mut Transaction<'_>, SetKeyHost { host }: &SetKeyHost) -> Result<(), MetadataError> {
-    let Some(CredentialId::Key(key)) = tx.request.credential else { return Err(Refusal::NotPermitted.into()) };
+pub fn set_own_host(
+    tx: &mut Transaction<'_>,
+    SetKeyHost { host }: &SetKeyHost,
+) -> Result<(), MetadataError> {
+    let Some(CredentialId::Key(key)) = tx.request.credential else {
+        return Err(Refusal::NotPermitted.into());
+    };
     if !crate::location::Location::is_name(host) || !HOSTS.contains(&tx.state, host.clone())? {
         return Err(JoinRefusal::UnknownHost.into());
     } else if keys_made_on(&tx.state, host)?.len() >= HOST_USER_KEYS_MAX {
@@ -81,8 +95,14 @@ pub fn set_own_host(tx: &mut Transaction<'_>, SetKeyHost { host }: &SetKeyHost) 
 
 /// Records the host of a user's key, unless the key already has a host or has no origin.
 pub fn set_host(tx: &mut Transaction<'_>, key: KeyId, host: &str) -> Result<(), StateError> {
-    if let Some(origin) = ORIGINS.get(&tx.state, CredentialId::Key(key))?.filter(|origin| origin.host.is_none()) {
-        tx.put(ORIGINS, CredentialId::Key(key), &OriginRecord { host: Some(host.to_owned()), ..origin });
+    if let Some(origin) =
+        ORIGINS.get(&tx.state, CredentialId::Key(key))?.filter(|origin| origin.host.is_none())
+    {
+        tx.put(
+            ORIGINS,
+            CredentialId::Key(key),
+            &OriginRecord { host: Some(host.to_owned()), ..origin },
+        );
         tx.put(MADE_ON, (host.to_owned(), key), &());
     }
     Ok(())

@@ -33,7 +33,9 @@ pub fn time(view: &dyn StateReader) -> Result<ClusterTime, StateError> {
 }
 
 /// Returns the cluster's identity and settings, or `None` if it is not initialised.
-pub fn cluster(view: &dyn StateReader) -> Result<Option<(ClusterIdentity, ClusterSettings)>, StateError> {
+pub fn cluster(
+    view: &dyn StateReader,
+) -> Result<Option<(ClusterIdentity, ClusterSettings)>, StateError> {
     Ok(CLUSTER.get(view, ())?.map(|record: ClusterRecord| (record.cluster, record.settings)))
 }
 
@@ -44,8 +46,9 @@ pub fn token_secret(view: &dyn StateReader) -> Result<Option<TokenSecret>, State
 
 /// Returns true if an idle leader has to write [`Tick`](crate::meta::Tick) commands.
 ///
-/// Kept request results and open uploads expire by cluster time, so it must advance. Cluster time must also stay close to
-/// the leader's clock, so that a new request is never mistaken for an old retry.
+/// Kept request results and open uploads expire by cluster time, so it must advance. Cluster time
+/// must also stay close to the leader's clock, so that a new request is never mistaken for an old
+/// retry.
 pub fn needs_ticks(view: &dyn StateReader, now: ClusterTime) -> Result<bool, StateError> {
     let counters = counters(view)?;
     let is_behind = now.since(counters.time) >= Duration::from_millis(STATE_TIME_BEHIND_MAX_MS);

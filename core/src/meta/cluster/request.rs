@@ -1,17 +1,19 @@
 //! Executes each request exactly once: stores its result, and returns it again to a retry.
 //!
-//! A result is kept for [`REQUEST_KEPT_MS`] of cluster time. The oldest results are removed earlier if there are more
-//! than [`REQUESTS_KEPT_MAX`], or if they take more than [`REQUESTS_KEPT_BYTES_MAX`]. A retry whose result may have
-//! been removed is refused. A refusal is not kept, because it has changed nothing.
+//! A result is kept for [`REQUEST_KEPT_MS`] of cluster time. The oldest results are removed earlier
+//! if there are more than [`REQUESTS_KEPT_MAX`], or if they take more than
+//! [`REQUESTS_KEPT_BYTES_MAX`]. A retry whose result may have been removed is refused. A refusal is
+//! not kept, because it has changed nothing.
 //!
-//! A flood of large results could evict results so fast that the requests of all users count as too old. So a user with too many large results is refused as overloaded.
+//! A flood of large results could evict results so fast that the requests of all users count as too
+//! old. So a user with too many large results is refused as overloaded.
 
 use super::allotment;
 use crate::encoding;
 use crate::id::RequestId;
 use crate::limit::{
-    LARGE_RESULT_BYTES_ALLOWED, REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX, REQUESTS_KEPT_BYTES_MAX,
-    REQUESTS_KEPT_MAX, SMALL_RESULT_BYTES_MAX, YOUNG_RESULT_MS,
+    LARGE_RESULT_BYTES_ALLOWED, REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX,
+    REQUESTS_KEPT_BYTES_MAX, REQUESTS_KEPT_MAX, SMALL_RESULT_BYTES_MAX, YOUNG_RESULT_MS,
 };
 use crate::meta::record::{RequestRecord, Resource};
 use crate::meta::state::{REQUEST_ORDER, REQUESTS, Transaction};
@@ -32,8 +34,9 @@ const OVERHEAD_BYTES: u64 = 49;
 /// Runs `execute` and stores its result, or returns the stored result if this is a retry.
 ///
 /// # Errors
-/// [`Refusal::OutcomeUnknown`] if the request may have been executed but its result is no longer kept.
-/// [`Refusal::Malformed`] if another user has used its id. [`Refusal::Overloaded`] if the caller has too many large results.
+/// [`Refusal::OutcomeUnknown`] if the request may have been executed but its result is no longer
+/// kept. [`Refusal::Malformed`] if another user has used its id. [`Refusal::Overloaded`] if the
+/// caller has too many large results.
 pub fn once<T: Serialize + DeserializeOwned>(
     tx: &mut Transaction<'_>,
     key: RequestKey,
@@ -48,7 +51,12 @@ pub fn once<T: Serialize + DeserializeOwned>(
 
     let outcome = execute(tx)?;
     let (result, level) = encoding::encode_at(tx.state.level, &outcome);
-    let record = RequestRecord { at: tx.counters.time, user: tx.request.user.clone(), result, level: level.into() };
+    let record = RequestRecord {
+        at: tx.counters.time,
+        user: tx.request.user.clone(),
+        result,
+        level: level.into(),
+    };
     keep(tx, key.id, &record)?;
     Ok(outcome)
 }
@@ -56,7 +64,8 @@ pub fn once<T: Serialize + DeserializeOwned>(
 /// Returns true if a request is recorded as executed, and false if it can be executed now.
 ///
 /// # Errors
-/// [`Refusal::OutcomeUnknown`] if the request may have been executed but its result is no longer kept.
+/// [`Refusal::OutcomeUnknown`] if the request may have been executed but its result is no longer
+/// kept.
 pub fn was_executed(view: &dyn StateReader, key: RequestKey) -> Result<bool, MetadataError> {
     Ok(stored_result(&Transaction::open(view)?, key)?.is_some())
 }
@@ -84,7 +93,11 @@ fn stored_result(
 }
 
 /// Keeps the result of a request, and removes the oldest results if there are too many.
-fn keep(tx: &mut Transaction<'_>, request: RequestId, record: &RequestRecord) -> Result<(), MetadataError> {
+fn keep(
+    tx: &mut Transaction<'_>,
+    request: RequestId,
+    record: &RequestRecord,
+) -> Result<(), MetadataError> {
     let bytes = kept_bytes(record);
     let bounds = REQUEST_ORDER.bounds(&tx.state)?;
     if bounds.next - bounds.first >= REQUESTS_KEPT_MAX {
@@ -94,7 +107,8 @@ fn keep(tx: &mut Transaction<'_>, request: RequestId, record: &RequestRecord) ->
     while let Some(oldest) = tx.counters.oldest_request
         && tx.counters.request_bytes + bytes > REQUESTS_KEPT_BYTES_MAX
     {
-        // A user with too many large results may not evict a young result to store another large one.
+        // A user with too many large results may not evict a young result to store another large
+        // one.
         let is_oldest_young = tx.counters.time.0.saturating_sub(oldest.0) < YOUNG_RESULT_MS;
         if bytes > SMALL_RESULT_BYTES_MAX
             && is_oldest_young
@@ -114,10 +128,16 @@ fn keep(tx: &mut Transaction<'_>, request: RequestId, record: &RequestRecord) ->
 }
 
 /// Counts a large result for its user when it is added (`sign` is 1) or removed (-1).
-fn count_if_large(tx: &mut Transaction<'_>, record: &RequestRecord, sign: i64) -> Result<(), StateError> {
+fn count_if_large(
+    tx: &mut Transaction<'_>,
+    record: &RequestRecord,
+    sign: i64,
+) -> Result<(), StateError> {
     match kept_bytes(record) {
         ..=SMALL_RESULT_BYTES_MAX => Ok(()),
-        bytes => allotment::add(tx, &record.user, Resource::LargeResultBytes, sign * bytes.cast_signed()),
+        bytes => {
+            allotment::add(tx, &record.user, Resource::LargeResultBytes, sign * bytes.cast_signed())
+        }
     }
 }
 
@@ -140,17 +160,22 @@ fn forget_oldest(tx: &mut Transaction<'_>) -> Result<(), StateError> {
     count_if_large(tx, &record, -1)?;
     REQUEST_ORDER.pop(&mut tx.state, bounds.first)?;
 
-    let next = if bounds.first + 1 < bounds.next { Some(request_at(tx, bounds.first + 1)?) } else { None };
+    let next =
+        if bounds.first + 1 < bounds.next { Some(request_at(tx, bounds.first + 1)?) } else { None };
 
     let counters = &mut tx.counters;
     counters.oldest_request = next.map(|(_, next)| next.at);
     counters.request_bytes = counters.request_bytes.saturating_sub(kept_bytes(&record));
-    counters.forgotten_before = counters.forgotten_before.max(ClusterTime(record.at.0.saturating_add(1)));
+    counters.forgotten_before =
+        counters.forgotten_before.max(ClusterTime(record.at.0.saturating_add(1)));
     Ok(())
 }
 
 /// Returns the request at a position in the order of execution, with its result.
-fn request_at(tx: &Transaction<'_>, position: u64) -> Result<(RequestId, RequestRecord), StateError> {
+fn request_at(
+    tx: &Transaction<'_>,
+    position: u64,
+) -> Result<(RequestId, RequestRecord), StateError> {
     let request = REQUEST_ORDER.referred(&tx.state, position)?;
     Ok((request, REQUESTS.referred(&tx.state, request)?))
 }

@@ -2,8 +2,10 @@
 //!
 //! The cluster waits for these reports in two cases:
 //!
-//! - After a recovery, it refuses clients, because only the storage nodes know what was revoked since the restored state was saved.
-//! - After a metadata node's lost key was replaced, the old key's signatures stay valid until no storage node needs them.
+//! - After a recovery, it refuses clients, because only the storage nodes know what was revoked
+//!   since the restored state was saved.
+//! - After a metadata node's lost key was replaced, the old key's signatures stay valid until no
+//!   storage node needs them.
 
 use super::{event, query};
 use crate::format::Behaviour;
@@ -22,7 +24,8 @@ use std::collections::BTreeSet;
 pub struct RecordListReport {
     /// The node.
     pub node: NodeId,
-    /// The node's incarnation. A recovery changes it, so reports from before the recovery are refused.
+    /// The node's incarnation. A recovery changes it, so reports from before the recovery are
+    /// refused.
     pub incarnation: Incarnation,
     /// The number of entries that the node has saved with signatures from valid keys.
     pub saved: u64,
@@ -34,8 +37,10 @@ impl RecordListReport {
     /// # Errors
     /// The state cannot be read.
     pub fn is_awaited(&self, view: &dyn StateReader) -> Result<bool, StateError> {
-        let signers = REPLACED_SIGNERS.get(view, ())?.filter(|signers| self.saved >= signers.listed);
-        Ok(awaited(view)?.contains(&self.node) || signers.is_some_and(|signers| signers.awaited.contains(&self.node)))
+        let signers =
+            REPLACED_SIGNERS.get(view, ())?.filter(|signers| self.saved >= signers.listed);
+        Ok(awaited(view)?.contains(&self.node)
+            || signers.is_some_and(|signers| signers.awaited.contains(&self.node)))
     }
 }
 
@@ -80,8 +85,14 @@ fn end_recovery_wait(tx: &mut Transaction<'_>, node: NodeId) -> Result<bool, Sta
 /// Notes that a node has saved `saved_entries` entries with valid signatures.
 ///
 /// The signatures of replaced keys become invalid once all nodes have saved enough entries.
-fn end_signer_wait(tx: &mut Transaction<'_>, node: NodeId, saved_entries: u64) -> Result<(), StateError> {
-    if let Some(mut signers) = REPLACED_SIGNERS.get(&tx.state, ())?.filter(|signers| saved_entries >= signers.listed) {
+fn end_signer_wait(
+    tx: &mut Transaction<'_>,
+    node: NodeId,
+    saved_entries: u64,
+) -> Result<(), StateError> {
+    if let Some(mut signers) =
+        REPLACED_SIGNERS.get(&tx.state, ())?.filter(|signers| saved_entries >= signers.listed)
+    {
         signers.awaited.remove(&node);
         if signers.awaited.is_empty() {
             tx.delete(REPLACED_SIGNERS, ());
@@ -107,14 +118,22 @@ pub fn keep_signatures(tx: &mut Transaction<'_>, key: KeyId) -> Result<(), State
     let awaited = storage_nodes(&tx.state)?;
     keys.insert(key);
     if !awaited.is_empty() {
-        tx.put(REPLACED_SIGNERS, (), &ReplacedSigners { keys, listed: tx.counters.revocations, awaited });
+        tx.put(
+            REPLACED_SIGNERS,
+            (),
+            &ReplacedSigners { keys, listed: tx.counters.revocations, awaited },
+        );
     }
     Ok(())
 }
 
 /// Returns the ids of all storage nodes that are not removed.
 fn storage_nodes(view: &dyn StateReader) -> Result<BTreeSet<NodeId>, StateError> {
-    Ok(query::all_nodes(view)?.iter().filter(|node| node.mode != NodeMode::Removed).map(|node| node.node).collect())
+    Ok(query::all_nodes(view)?
+        .iter()
+        .filter(|node| node.mode != NodeMode::Removed)
+        .map(|node| node.node)
+        .collect())
 }
 
 /// Returns true if this revoked key's signatures on pages of the revocation list are still valid.
@@ -136,8 +155,13 @@ pub fn awaited(view: &dyn StateReader) -> Result<Vec<NodeId>, StateError> {
 ///
 /// # Errors
 /// [`Refusal::RevocationsAwaited`].
-pub fn check_lists_returned(view: &dyn StateReader, sender: Option<KeyId>) -> Result<(), MetadataError> {
-    let Some(RecoveryRecord { admin, awaited, .. }) = RECOVERY.get(view, ())? else { return Ok(()) };
+pub fn check_lists_returned(
+    view: &dyn StateReader,
+    sender: Option<KeyId>,
+) -> Result<(), MetadataError> {
+    let Some(RecoveryRecord { admin, awaited, .. }) = RECOVERY.get(view, ())? else {
+        return Ok(());
+    };
     let is_recovery_admin = sender.is_some() && sender == admin;
 
     match awaited.first() {

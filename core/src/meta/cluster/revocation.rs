@@ -1,8 +1,11 @@
 //! The revocation list: the users, keys and metadata nodes that the cluster refuses.
 //!
-//! It also has the revoked access keys and the withdrawn rights, so that a recovery does not bring them back.
+//! It also has the revoked access keys and the withdrawn rights, so that a recovery does not bring
+//! them back.
 //!
-//! The list only grows. So a node with a prefix of the list needs only the rest, and two lists can be merged in any order. Removed storage nodes are not listed, because their node records already bar them.
+//! The list only grows. So a node with a prefix of the list needs only the rest, and two lists can
+//! be merged in any order. Removed storage nodes are not listed, because their node records already
+//! bar them.
 
 use super::{issuer, origin};
 use crate::format::{Behaviour, FormatLevel};
@@ -75,7 +78,10 @@ pub fn remember_deleted(tx: &mut Transaction<'_>, deleted: &Revoked) -> Result<(
 /// Revokes a key, unless it is the sender's own key or the current issuer's.
 ///
 /// If two admins revoke each other at once, the second request fails, so one admin remains.
-pub fn revoke_key(tx: &mut Transaction<'_>, command: &CheckedRevokeKey) -> Result<bool, MetadataError> {
+pub fn revoke_key(
+    tx: &mut Transaction<'_>,
+    command: &CheckedRevokeKey,
+) -> Result<bool, MetadataError> {
     let CheckedRevokeKey { key, sender } = *command;
     if is_revoked(&tx.state, &Revoked::Key(sender))? {
         return Err(Refusal::Revoked.into());
@@ -129,7 +135,11 @@ pub fn revocations(view: &dyn StateReader, first: u64) -> Result<Vec<Revoked>, S
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn revocations_up_to(view: &dyn StateReader, level: FormatLevel, first: u64) -> Result<Vec<Revoked>, StateError> {
+pub fn revocations_up_to(
+    view: &dyn StateReader,
+    level: FormatLevel,
+    first: u64,
+) -> Result<Vec<Revoked>, StateError> {
     if level.has(Behaviour::AllCredentialsRevoked) {
         return revocations(view, first);
     }

@@ -29,13 +29,16 @@ impl StorageNodes {
     /// Fails if the state cannot be read.
     pub fn read(view: &dyn StateReader) -> Result<StorageNodes, StateError> {
         let nodes = query::all_nodes(view)?;
-        let domains: BTreeMap<_, _> = nodes.iter().map(|record| (record.node, record.location.domains())).collect();
-        let staying_domains = nodes.iter().filter(|record| record.mode.stays()).map(|record| domains[&record.node]);
+        let domains: BTreeMap<_, _> =
+            nodes.iter().map(|record| (record.node, record.location.domains())).collect();
+        let staying_domains =
+            nodes.iter().filter(|record| record.mode.stays()).map(|record| domains[&record.node]);
         let staying_hosts = DomainKind::Host.count(&staying_domains.collect::<Vec<_>>());
 
         let secret = query::token_secret(view)?;
         let key = |&NodeRecord { node, store, mode, .. }| {
-            // Derive a removed node's key from a wrong store id, so that its proofs of replicas fail.
+            // Derive a removed node's key from a wrong store id, so that its proofs of replicas
+            // fail.
             let store = if mode == NodeMode::Removed { StoreId(!store.0) } else { store };
             Some((node, secret?.key(node, store)))
         };
@@ -52,10 +55,13 @@ impl StorageNodes {
         })
     }
 
-    /// Returns true if the uncommitted changes of `state` change what [`StorageNodes::read`] returns.
+    /// Returns true if the uncommitted changes of `state` change what [`StorageNodes::read`]
+    /// returns.
     #[must_use]
     pub fn have_changed(state: &StateOverlay<'_>) -> bool {
-        NODES.is_changed_in(state) || SECRETS.is_changed_in(state) || HOST_DESCRIPTIONS.is_changed_in(state)
+        NODES.is_changed_in(state)
+            || SECRETS.is_changed_in(state)
+            || HOST_DESCRIPTIONS.is_changed_in(state)
     }
 
     /// Returns the record of a storage node, or `None` if the node has never registered.
@@ -83,7 +89,9 @@ impl StorageNodes {
 
     /// Returns the nodes that are neither draining nor removed, with their failure domains.
     pub fn staying(&self) -> impl Iterator<Item = (NodeId, Domains)> {
-        self.iter().filter(|record| record.mode.stays()).map(|record| (record.node, self.domains(record.node)))
+        self.iter()
+            .filter(|record| record.mode.stays())
+            .map(|record| (record.node, self.domains(record.node)))
     }
 
     /// Returns the number of hosts with a node that is neither draining nor removed.

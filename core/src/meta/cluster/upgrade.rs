@@ -28,7 +28,8 @@ pub fn check_build(node: NodeName, build: Build, level: FormatLevel) -> Result<(
 
 /// Raises the format level, if the last registered build of every storage node supports it.
 ///
-/// The leader has already checked the metadata nodes. Returns false if the cluster has reached the level already.
+/// The leader has already checked the metadata nodes. Returns false if the cluster has reached the
+/// level already.
 pub fn raise(tx: &mut Transaction<'_>, command: &RaiseLevel) -> Result<bool, MetadataError> {
     let cluster = tx.cluster()?;
     let level = command.level;
@@ -36,7 +37,9 @@ pub fn raise(tx: &mut Transaction<'_>, command: &RaiseLevel) -> Result<bool, Met
         return Ok(false);
     }
 
-    for node in query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode != NodeMode::Removed) {
+    for node in
+        query::all_nodes(&tx.state)?.into_iter().filter(|node| node.mode != NodeMode::Removed)
+    {
         check_build(NodeName::storage(node.node), node.build, level)?;
     }
 

@@ -23,10 +23,14 @@ pub struct ChargedTarget {
 
 impl ChargedTarget {
     /// Looks up the target of an upload. It must exist, as [`upload::copies`] checks.
-    pub fn find(view: &dyn StateReader, target: &UploadTarget) -> Result<ChargedTarget, MetadataError> {
+    pub fn find(
+        view: &dyn StateReader,
+        target: &UploadTarget,
+    ) -> Result<ChargedTarget, MetadataError> {
         let mut charged_target = ChargedTarget::find_marked(view, target)?;
 
-        // Give unlimited credit in a mirror's target during a round. Only the round can upload there, and its quotas are checked at its end.
+        // Give unlimited credit in a mirror's target during a round. Only the round can upload
+        // there, and its quotas are checked at its end.
         if mirrors_above(view, target)?.iter().any(|(_, mirror)| mirror.session().is_some()) {
             charged_target.credit = Amount { bytes: u64::MAX.into(), files: u64::MAX.into() };
         }
@@ -34,32 +38,47 @@ impl ChargedTarget {
     }
 
     /// Like [`ChargedTarget::find`], but ignores mirrors.
-    fn find_marked(view: &dyn StateReader, target: &UploadTarget) -> Result<ChargedTarget, MetadataError> {
+    fn find_marked(
+        view: &dyn StateReader,
+        target: &UploadTarget,
+    ) -> Result<ChargedTarget, MetadataError> {
         let of_file = |id: InodeId| {
             let file = inodes::referred(view, id)?;
             let is_charged = !matches!(file.place, InodePlace::Trash(_));
-            let credit = if is_charged { Amount::file(file.stored_bytes()) } else { Amount::default() };
-            Ok::<_, MetadataError>(ChargedTarget { marked: mark::of_inode(view, id, &file)?, credit })
+            let credit =
+                if is_charged { Amount::file(file.stored_bytes()) } else { Amount::default() };
+            Ok::<_, MetadataError>(ChargedTarget {
+                marked: mark::of_inode(view, id, &file)?,
+                credit,
+            })
         };
 
         match target {
             UploadTarget::Inode(id) => {
                 let mut target = of_file(*id)?;
-                // Add the lowest quota to the credit: an overwrite needs no free space, whatever other uploads have reserved. The commit checks the quota.
-                if target.credit.bytes > 0 && upgrade::format_level(view)?.has(Behaviour::ChargesData) {
-                    target.credit.bytes += i128::from(quota::lowest_bytes(view, &target.marked)?.unwrap_or(0));
+                // Add the lowest quota to the credit: an overwrite needs no free space, whatever
+                // other uploads have reserved. The commit checks the quota.
+                if target.credit.bytes > 0
+                    && upgrade::format_level(view)?.has(Behaviour::ChargesData)
+                {
+                    target.credit.bytes +=
+                        i128::from(quota::lowest_bytes(view, &target.marked)?.unwrap_or(0));
                 }
                 Ok(target)
             }
             UploadTarget::Nameless(directory) => {
                 let (directory, record) = inodes::directory_or_root(view, *directory)?;
-                Ok(ChargedTarget { marked: mark::of_inode(view, directory, &record)?, credit: Amount::default() })
+                Ok(ChargedTarget {
+                    marked: mark::of_inode(view, directory, &record)?,
+                    credit: Amount::default(),
+                })
             }
             UploadTarget::Append(path) => match path::occupant(view, path)? {
                 (_, Some(file)) => Ok(ChargedTarget { credit: Amount::file(0), ..of_file(file)? }),
-                (directory, None) => {
-                    Ok(ChargedTarget { marked: mark::above(view, directory)?, credit: Amount::default() })
-                }
+                (directory, None) => Ok(ChargedTarget {
+                    marked: mark::above(view, directory)?,
+                    credit: Amount::default(),
+                }),
             },
             UploadTarget::Create(path) | UploadTarget::Replace(path) => {
                 let (directory, occupant) = path::occupant(view, path)?;
@@ -67,9 +86,16 @@ impl ChargedTarget {
 
                 // Credit the old file's bytes only if no other hard link keeps them.
                 let credit = old_file.map(|file| {
-                    Amount::file(if file.links() == 1 { file.stored_bytes() - file.unused_bytes() } else { 0 })
+                    Amount::file(if file.links() == 1 {
+                        file.stored_bytes() - file.unused_bytes()
+                    } else {
+                        0
+                    })
                 });
-                Ok(ChargedTarget { marked: mark::above(view, directory)?, credit: credit.unwrap_or_default() })
+                Ok(ChargedTarget {
+                    marked: mark::above(view, directory)?,
+                    credit: credit.unwrap_or_default(),
+                })
             }
         }
     }
@@ -82,7 +108,11 @@ impl ChargedTarget {
 }
 
 /// Fails if an upload's target is read-only, unless `user` is running a mirror round there.
-pub fn check_writable(view: &dyn StateReader, target: &UploadTarget, user: &str) -> Result<(), MetadataError> {
+pub fn check_writable(
+    view: &dyn StateReader,
+    target: &UploadTarget,
+    user: &str,
+) -> Result<(), MetadataError> {
     for (_, mirror) in mirrors_above(view, target)? {
         let session = match mirror.session() {
             Some(id) => SESSIONS.get(view, id)?,
@@ -96,14 +126,19 @@ pub fn check_writable(view: &dyn StateReader, target: &UploadTarget, user: &str)
 }
 
 /// Returns the mirrored directories that contain an upload's target, the nearest first.
-fn mirrors_above(view: &dyn StateReader, target: &UploadTarget) -> Result<Vec<(InodeId, Mirror)>, MetadataError> {
+fn mirrors_above(
+    view: &dyn StateReader,
+    target: &UploadTarget,
+) -> Result<Vec<(InodeId, Mirror)>, MetadataError> {
     if *query::counters(view)?.mirrors == 0 {
         return Ok(Vec::new());
     }
 
     let directory = match target {
         UploadTarget::Nameless(_) => None,
-        UploadTarget::Inode(id) => inodes::get(view, *id)?.and_then(|file| Some(file.first_link()?.directory)),
+        UploadTarget::Inode(id) => {
+            inodes::get(view, *id)?.and_then(|file| Some(file.first_link()?.directory))
+        }
         UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
             Some(path::last_directory(view, path)?)
         }
@@ -116,7 +151,10 @@ fn mirrors_above(view: &dyn StateReader, target: &UploadTarget) -> Result<Vec<(I
 /// Records an upload's reports, and assigns storage nodes to one of its groups.
 ///
 /// A new group must fit the quotas and the user's limits.
-pub fn place_group(tx: &mut Transaction<'_>, request: &PlaceGroup) -> Result<Allocation, MetadataError> {
+pub fn place_group(
+    tx: &mut Transaction<'_>,
+    request: &PlaceGroup,
+) -> Result<Allocation, MetadataError> {
     let (_, open) = allocation::find_open(&tx.state, request.blob, request.nonce)?;
     let is_new = request.group.0 >= open.groups;
     let allocation = allocation::allocate(tx, request)?;

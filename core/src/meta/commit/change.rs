@@ -14,18 +14,24 @@ use crate::meta::state::{BLOBS, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::path;
 use crate::model::{
-    AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileTarget, FileType, NewInode,
+    AttributeChange, Commit, CommitMode, CommitTarget, Committed, EditedRange, Expect, FileTarget,
+    FileType, NewInode,
 };
 use crate::name::FileName;
 use crate::refusal::Refusal;
 
 /// Executes a commit. If it is refused, another commit can still use its upload.
-pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Committed, MetadataError> {
+pub fn execute(
+    tx: &mut Transaction<'_>,
+    commit: &CheckedCommit,
+) -> Result<Committed, MetadataError> {
     check_fields(commit)?;
 
     let blob = match &commit.upload {
         None => None,
-        Some(CheckedUpload::Small(small)) => Some((small.blob.number, small_file::store(tx, small)?)),
+        Some(CheckedUpload::Small(small)) => {
+            Some((small.blob.number, small_file::store(tx, small)?))
+        }
         Some(CheckedUpload::Open(finished)) => {
             let record = completion::complete(tx, finished)?;
             upload::close(tx, finished.nonce)?;
@@ -39,17 +45,22 @@ pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Commi
     let content = NewContent::new(tx, commit, blob)?;
     let committed = match &commit.target {
         CommitTarget::Inode(id) => {
-            let (id, name, record) = path::resolve(&tx.state, Some(tx.counters.time), &FileTarget::Inode(*id))?;
+            let (id, name, record) =
+                path::resolve(&tx.state, Some(tx.counters.time), &FileTarget::Inode(*id))?;
             check_expected(commit.expect, Some((id, &record)))?;
             edit(tx, content, id, name, record)
         }
         CommitTarget::Nameless(directory, new) => {
             let (directory, _) = inodes::directory_or_root(&tx.state, *directory)?;
-            Ok(NewFile::plain(*new, directory, NewPlace::Nameless).create(tx, &content)?.committed(None)?)
+            Ok(NewFile::plain(*new, directory, NewPlace::Nameless)
+                .create(tx, &content)?
+                .committed(None)?)
         }
         CommitTarget::Path(path, new) => {
             let (directory, existing) = path::occupant(&tx.state, path)?;
-            let existing = existing.map(|id| inodes::referred(&tx.state, id).map(|record| (id, record))).transpose()?;
+            let existing = existing
+                .map(|id| inodes::referred(&tx.state, id).map(|record| (id, record)))
+                .transpose()?;
             check_expected(commit.expect, existing.as_ref().map(|(id, record)| (*id, record)))?;
 
             match existing {
@@ -57,7 +68,11 @@ pub fn execute(tx: &mut Transaction<'_>, commit: &CheckedCommit) -> Result<Commi
                     edit(tx, content, id, path.name.clone(), record)
                 }
                 _ => {
-                    let file = NewFile::plain(*new, directory, NewPlace::Name(path, existing.map(|(id, _)| id)));
+                    let file = NewFile::plain(
+                        *new,
+                        directory,
+                        NewPlace::Name(path, existing.map(|(id, _)| id)),
+                    );
                     Ok(file.create(tx, &content)?.committed(Some(&path.name))?)
                 }
             }
@@ -95,22 +110,29 @@ fn check_fields(commit: &CheckedCommit) -> Result<(), Refusal> {
     };
 
     // Only regular files and symbolic links can have content.
-    let type_allows_size =
-        |new: &NewInode| size == 0 || matches!(new.attributes.file_type, FileType::Regular | FileType::Symlink);
+    let type_allows_size = |new: &NewInode| {
+        size == 0 || matches!(new.attributes.file_type, FileType::Regular | FileType::Symlink)
+    };
     let fits_target = match target {
         CommitTarget::Path(_, new) => type_allows_size(new),
         CommitTarget::Inode(_) => expect != Expect::Absent,
         CommitTarget::Object(new) => expect == Expect::Any && !new.key.is_directory,
         CommitTarget::Part(_) => expect == Expect::Any,
-        CommitTarget::Nameless(_, new) => type_allows_size(new) && !matches!(expect, Expect::Revision(_)),
+        CommitTarget::Nameless(_, new) => {
+            type_allows_size(new) && !matches!(expect, Expect::Revision(_))
+        }
     };
 
     if fits_mode && fits_target { Ok(()) } else { Err(Refusal::InconsistentCommit) }
 }
 
 /// Checks a commit's precondition against the file that is at its target now, if any.
-fn check_expected(expect: Expect, existing: Option<(InodeId, &InodeRecord)>) -> Result<(), Refusal> {
-    let revision = existing.and_then(|(inode, record)| Some(Revision { inode, commit: record.version()?.commit }));
+fn check_expected(
+    expect: Expect,
+    existing: Option<(InodeId, &InodeRecord)>,
+) -> Result<(), Refusal> {
+    let revision = existing
+        .and_then(|(inode, record)| Some(Revision { inode, commit: record.version()?.commit }));
     match expect {
         Expect::Absent if existing.is_some() => Err(Refusal::NameExists),
         Expect::Revision(expected) if revision != Some(expected) => Err(Refusal::Replaced),
@@ -126,7 +148,9 @@ fn edit(
     name: FileName,
     old: InodeRecord,
 ) -> Result<Committed, MetadataError> {
-    let (InodeBody::File(current, redundancy), FileType::Regular) = (&old.body, old.attributes.file_type) else {
+    let (InodeBody::File(current, redundancy), FileType::Regular) =
+        (&old.body, old.attributes.file_type)
+    else {
         return Err(Refusal::NotRegularFile.into());
     };
     claim::check_not_lost(tx, id)?;
@@ -139,14 +163,16 @@ fn edit(
         CommitMode::Merge => content.merge(tx, id, *redundancy, current)?,
     };
 
-    let is_overwritten = commit.mode == CommitMode::Replace && commit.base.is_none_or(|base| base.inode != id);
+    let is_overwritten =
+        commit.mode == CommitMode::Replace && commit.base.is_none_or(|base| base.inode != id);
     let body = version::set(tx, id, Some(&old), version, *redundancy, is_overwritten)?;
 
     let previous = Some(Revision { inode: id, commit: current.commit });
     let old_totals = current.totals();
     let mut record = InodeRecord { body, ..old };
     facts::change(tx, &mut record, commit.attributes);
-    let has_new_revision = record.version().map(|version| version.commit) != previous.map(|previous| previous.commit);
+    let has_new_revision =
+        record.version().map(|version| version.commit) != previous.map(|previous| previous.commit);
     if has_new_revision {
         facts::drop_outdated(tx, &mut record.extended);
     }
@@ -168,7 +194,10 @@ fn edit(
 
 /// Returns true if a merge only compacts its file, and may therefore exceed quotas.
 ///
-/// The client chooses the merged bytes, so the merge must neither add data nor store more than twice the data. The caller still needs a limit: a file can use one blob many times, and so have any amount of data.
+/// The client chooses the merged bytes, so the merge must neither add data nor store more than
+/// twice the data. The caller still needs a limit: a file can use one blob many times, and so have
+/// any amount of data.
 fn only_compacts(before: ExtentTotals, after: ExtentTotals) -> bool {
-    after.data_bytes <= before.data_bytes && after.stored_bytes <= after.data_bytes.saturating_mul(2)
+    after.data_bytes <= before.data_bytes
+        && after.stored_bytes <= after.data_bytes.saturating_mul(2)
 }

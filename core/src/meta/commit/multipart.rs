@@ -1,22 +1,30 @@
 //! Multipart uploads.
 //!
-//! Each part is stored as a nameless file. Completing the upload joins the parts' extents into one new file.
+//! Each part is stored as a nameless file. Completing the upload joins the parts' extents into one
+//! new file.
 
 use super::checked::CheckedCommit;
 use super::new_content::NewContent;
 use super::new_file::{self, NewFile, NewPlace};
 use crate::format::Behaviour;
 use crate::id::InodeId;
-use crate::limit::{COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN, PARTS_MAX};
+use crate::limit::{
+    COMMIT_EXTENTS_MAX, EDITED_FILE_BYTES_MAX, FREED_PARTS_PER_ENTRY_MAX, PART_BYTES_MIN, PARTS_MAX,
+};
 use crate::meta::inode::version::FoundVersion;
-use crate::meta::inode::{bucket, extent, extent_removal, facts, inodes, kept_index, mark, retention, usage};
+use crate::meta::inode::{
+    bucket, extent, extent_removal, facts, inodes, kept_index, mark, retention, usage,
+};
 use crate::meta::record::{Amount, ExtentRecord, InodeBody, KeptAs, MultipartRecord, ObjectRecord};
-use crate::meta::state::{ENDED_MULTIPARTS, INODES, MULTIPARTS, PARTS, QuotaAllowance, Transaction, VERSION_PARTS};
+use crate::meta::state::{
+    ENDED_MULTIPARTS, INODES, MULTIPARTS, PARTS, QuotaAllowance, Transaction, VERSION_PARTS,
+};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::{object, path, versioning};
 use crate::model::{
-    AbortMultipart, BucketRefusal, CommitTarget, Committed, CompleteMultipart, CreateMultipart, Expect, FileAttributes,
-    Multipart, MultipartId, NewObject, NewPart, ObjectKey, ObjectProperties, PartInfo, StoredObject,
+    AbortMultipart, BucketRefusal, CommitTarget, Committed, CompleteMultipart, CreateMultipart,
+    Expect, FileAttributes, Multipart, MultipartId, NewObject, NewPart, ObjectKey,
+    ObjectProperties, PartInfo, StoredObject,
 };
 use crate::name::NameBytes;
 use crate::range::FileSpan;
@@ -28,13 +36,19 @@ fn row_of(upload: &Multipart) -> (InodeId, NameBytes, MultipartId) {
 }
 
 /// Returns an open upload.
-pub fn existing(view: &dyn StateReader, upload: &Multipart) -> Result<MultipartRecord, MetadataError> {
+pub fn existing(
+    view: &dyn StateReader,
+    upload: &Multipart,
+) -> Result<MultipartRecord, MetadataError> {
     bucket::existing(view, upload.key.bucket)?;
     Ok(MULTIPARTS.get(view, row_of(upload))?.ok_or(BucketRefusal::NoSuchUpload)?)
 }
 
 /// Starts an upload. It fails early if the object could not be created now.
-pub fn create(tx: &mut Transaction<'_>, request: &CreateMultipart) -> Result<MultipartId, MetadataError> {
+pub fn create(
+    tx: &mut Transaction<'_>,
+    request: &CreateMultipart,
+) -> Result<MultipartId, MetadataError> {
     let CreateMultipart { key, properties, checksum } = request.clone();
     let bucket = bucket::existing(&tx.state, key.bucket)?;
     if key.is_directory {
@@ -51,7 +65,15 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateMultipart) -> Result<Mul
     let now = tx.counters.time;
     let user = tx.request.user.clone();
     let started = tx.request.time;
-    let record = MultipartRecord { user, started, started_at: now, progress: now, properties, checksum, marked };
+    let record = MultipartRecord {
+        user,
+        started,
+        started_at: now,
+        progress: now,
+        properties,
+        checksum,
+        marked,
+    };
     tx.put(MULTIPARTS, row_of(&Multipart { key, id }), &record);
     Ok(id)
 }
@@ -68,26 +90,40 @@ pub fn store_part(
         return Err(BucketRefusal::InvalidPart(part.number).into());
     }
 
-    tx.put(MULTIPARTS, row_of(&part.upload), &MultipartRecord { progress: tx.counters.time, ..record });
+    tx.put(
+        MULTIPARTS,
+        row_of(&part.upload),
+        &MultipartRecord { progress: tx.counters.time, ..record },
+    );
     if let Some(old_part) = tx.get(PARTS, row)? {
         versioning::discard(tx, old_part, None)?;
     }
 
     let directory = path::last_directory(&tx.state, &part.upload.key.path())?;
     let properties = ObjectProperties::default();
-    let file = NewFile::plain(FileAttributes::from(tx.request.time).into(), directory, NewPlace::Part);
+    let file =
+        NewFile::plain(FileAttributes::from(tx.request.time).into(), directory, NewPlace::Part);
     let part_file =
-        NewFile { digests: part.digests.as_ref(), properties: Some(&properties), ..file }.create(tx, content)?;
+        NewFile { digests: part.digests.as_ref(), properties: Some(&properties), ..file }
+            .create(tx, content)?;
     tx.put(PARTS, row, &part_file.id);
 
     if tx.has(Behaviour::ChargesData) {
         credit_replaced(tx, &part.upload.key)?;
     }
-    let index_row = KeptAs::part(part.upload.key.bucket, part.upload.key.text(), part.upload.id, part.number.into());
+    let index_row = KeptAs::part(
+        part.upload.key.bucket,
+        part.upload.key.text(),
+        part.upload.id,
+        part.number.into(),
+    );
     kept_index::add(tx, part_file.id, &index_row);
 
     let PartInfo { digests, modified, .. } = read_part(&tx.state, part.number, part_file.id)?.0;
-    Ok(Committed { object: Some(StoredObject { version: None, digests, modified }), ..part_file.committed(None)? })
+    Ok(Committed {
+        object: Some(StoredObject { version: None, digests, modified }),
+        ..part_file.committed(None)?
+    })
 }
 
 /// Lets the parts exceed a quota by the size of the object that they will replace.
@@ -95,9 +131,12 @@ pub fn store_part(
 /// There is no credit if another hard link or the bucket's versioning will keep that object.
 fn credit_replaced(tx: &mut Transaction<'_>, key: &ObjectKey) -> Result<(), MetadataError> {
     let bucket = bucket::existing(&tx.state, key.bucket)?;
-    let old_file = object::current(&tx.state, key)?.and_then(|current| current.inode).map(|(_, file)| file);
+    let old_file =
+        object::current(&tx.state, key)?.and_then(|current| current.inode).map(|(_, file)| file);
 
-    if let Some(file) = old_file.filter(|file| file.links() == 1 && !versioning::keeps(&bucket, file)) {
+    if let Some(file) =
+        old_file.filter(|file| file.links() == 1 && !versioning::keeps(&bucket, file))
+    {
         tx.usage.credit = Amount::file(file.stored_bytes() - file.unused_bytes());
         tx.usage.allowance = QuotaAllowance::Credited;
     }
@@ -105,39 +144,53 @@ fn credit_replaced(tx: &mut Transaction<'_>, key: &ObjectKey) -> Result<(), Meta
 }
 
 /// Returns the description and the version of the part that is stored in the file `id`.
-pub fn read_part(view: &dyn StateReader, number: u16, id: InodeId) -> Result<(PartInfo, FoundVersion), StateError> {
+pub fn read_part(
+    view: &dyn StateReader,
+    number: u16,
+    id: InodeId,
+) -> Result<(PartInfo, FoundVersion), StateError> {
     let InodeBody::File(version, redundancy) = inodes::referred(view, id)?.body else {
         return Err(INODES.damaged(id).into());
     };
     let digests = object::digests_of(id, &version);
-    let info = PartInfo { number, offset: 0, size: version.size, digests, modified: version.committed_at };
+    let info =
+        PartInfo { number, offset: 0, size: version.size, digests, modified: version.committed_at };
     Ok((info, FoundVersion { version, redundancy, undone: None, snapshot: None }))
 }
 
 /// Joins the listed parts into an object, and ends the upload.
-pub fn complete(tx: &mut Transaction<'_>, request: &CompleteMultipart) -> Result<StoredObject, MetadataError> {
+pub fn complete(
+    tx: &mut Transaction<'_>,
+    request: &CompleteMultipart,
+) -> Result<StoredObject, MetadataError> {
     let CompleteMultipart { upload, parts: listed_parts, condition, digests } = request;
     let bucket = bucket::existing(&tx.state, upload.key.bucket)?;
     let Some(record) = tx.get(MULTIPARTS, row_of(upload))? else {
-        // The upload has ended. If it created the current object, this is a repeated request, and succeeds again.
+        // The upload has ended. If it created the current object, this is a repeated request, and
+        // succeeds again.
         let is_result = |record: &ObjectRecord| {
             record.upload.is_some_and(|(id, _)| id == upload.id)
                 && record.digests.as_ref().is_some_and(|stored| stored.etag == digests.etag)
         };
-        let result = object::current(&tx.state, &upload.key)?.filter(|current| current.record().is_some_and(is_result));
+        let result = object::current(&tx.state, &upload.key)?
+            .filter(|current| current.record().is_some_and(is_result));
         return Ok(result.ok_or(BucketRefusal::NoSuchUpload)?.stored(&bucket)?);
     };
 
-    let JoinedParts { parts, extents, size } = JoinedParts::read(&tx.state, upload.id, listed_parts)?;
+    let JoinedParts { parts, extents, size } =
+        JoinedParts::read(&tx.state, upload.id, listed_parts)?;
     let key = upload.key.clone();
     let properties = record.properties.clone();
-    let new_object = NewObject { key, condition: condition.clone(), digests: Some(digests.clone()), properties };
+    let new_object =
+        NewObject { key, condition: condition.clone(), digests: Some(digests.clone()), properties };
 
     // Commit the object without an upload of its own: all its extents come from the parts.
-    let commit = CheckedCommit::whole(CommitTarget::Object(Box::new(new_object.clone())), Expect::Any, size);
+    let commit =
+        CheckedCommit::whole(CommitTarget::Object(Box::new(new_object.clone())), Expect::Any, size);
     let commit = CheckedCommit { ranges: Vec::new(), ..commit };
     let content = NewContent::new(tx, &commit, None)?.with_extents(extents);
-    let committed = new_file::create_object(tx, &content, &new_object, Some((upload.id, parts.len() as u16)))?;
+    let committed =
+        new_file::create_object(tx, &content, &new_object, Some((upload.id, parts.len() as u16)))?;
 
     for (JoinedPart { id, info, content }, number) in parts.into_iter().zip(1..) {
         tx.delete(PARTS, (upload.id, info.number.into()));
@@ -145,7 +198,12 @@ pub fn complete(tx: &mut Transaction<'_>, request: &CompleteMultipart) -> Result
 
         // Delete the part's file at once: parts have no readers, and the object now uses its blobs.
         let mut row_budget = usize::MAX;
-        extent_removal::remove_version(tx, content.version.id(id), &content.version, &mut row_budget)?;
+        extent_removal::remove_version(
+            tx,
+            content.version.id(id),
+            &content.version,
+            &mut row_budget,
+        )?;
         inodes::delete(tx, id)?;
     }
 
@@ -178,7 +236,8 @@ impl JoinedParts {
         upload: MultipartId,
         listed_parts: &[(u16, [u8; 16])],
     ) -> Result<JoinedParts, MetadataError> {
-        if listed_parts.is_empty() || !listed_parts.is_sorted_by(|first, second| first.0 < second.0) {
+        if listed_parts.is_empty() || !listed_parts.is_sorted_by(|first, second| first.0 < second.0)
+        {
             return Err(BucketRefusal::PartOrder.into());
         }
 
@@ -186,17 +245,23 @@ impl JoinedParts {
         let mut row_budget = COMMIT_EXTENTS_MAX;
 
         for &(number, digest) in listed_parts {
-            let id = PARTS.get(view, (upload, number.into()))?.ok_or(BucketRefusal::InvalidPart(number))?;
+            let id = PARTS
+                .get(view, (upload, number.into()))?
+                .ok_or(BucketRefusal::InvalidPart(number))?;
             let (info, content) = read_part(view, number, id)?;
             let offset = joined.size;
             if info.digests.etag.digest != digest {
                 return Err(BucketRefusal::InvalidPart(number).into());
             }
 
-            joined.size =
-                offset.checked_add(info.size).filter(|size| *size <= EDITED_FILE_BYTES_MAX).ok_or(Refusal::TooLarge)?;
-            for part_extent in extent::all(view, &content, (0..info.size).into(), &mut row_budget)? {
-                let span = FileSpan { offset: offset + part_extent.span.offset, ..part_extent.span };
+            joined.size = offset
+                .checked_add(info.size)
+                .filter(|size| *size <= EDITED_FILE_BYTES_MAX)
+                .ok_or(Refusal::TooLarge)?;
+            for part_extent in extent::all(view, &content, (0..info.size).into(), &mut row_budget)?
+            {
+                let span =
+                    FileSpan { offset: offset + part_extent.span.offset, ..part_extent.span };
                 joined.extents.push(ExtentRecord { span, ..part_extent });
             }
             joined.parts.push(JoinedPart { id, info: PartInfo { offset, ..info }, content });
@@ -212,7 +277,10 @@ impl JoinedParts {
 }
 
 /// Aborts an upload, and starts to free its parts.
-pub fn abort(tx: &mut Transaction<'_>, AbortMultipart { upload }: &AbortMultipart) -> Result<(), MetadataError> {
+pub fn abort(
+    tx: &mut Transaction<'_>,
+    AbortMultipart { upload }: &AbortMultipart,
+) -> Result<(), MetadataError> {
     let record = existing(&tx.state, upload)?;
     tx.usage.allowance = QuotaAllowance::Unlimited;
     end(tx, row_of(upload), &record)?;
@@ -260,7 +328,8 @@ pub fn free_ended(tx: &mut Transaction<'_>) -> Result<bool, StateError> {
 
 /// Frees up to [`FREED_PARTS_PER_ENTRY_MAX`] parts of an upload, and returns their count.
 fn free_parts(tx: &mut Transaction<'_>, upload: MultipartId) -> Result<usize, StateError> {
-    let parts = PARTS.range((upload, 0)..=(upload, u32::MAX)).rows(&tx.state, FREED_PARTS_PER_ENTRY_MAX)?;
+    let parts =
+        PARTS.range((upload, 0)..=(upload, u32::MAX)).rows(&tx.state, FREED_PARTS_PER_ENTRY_MAX)?;
     for &(row, id) in &parts {
         tx.delete(PARTS, row);
         versioning::discard(tx, id, None)?;

@@ -7,7 +7,9 @@ use crate::meta::blob::uses;
 use crate::meta::inode::extent_editor::{EditedLayout, ExtentEditor};
 use crate::meta::inode::version::FoundVersion;
 use crate::meta::inode::{extent, version};
-use crate::meta::record::{BlobRecord, ExtentRecord, ObjectRecord, VersionId, VersionLayout, VersionRecord};
+use crate::meta::record::{
+    BlobRecord, ExtentRecord, ObjectRecord, VersionId, VersionLayout, VersionRecord,
+};
 use crate::meta::state::{BLOBS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::model::{CommitMode, Digests, EditedRange, RangeSource};
@@ -46,24 +48,40 @@ impl<'c> NewContent<'c> {
     ) -> Result<NewContent<'c>, MetadataError> {
         let number = tx.draw_commit();
         let (blob_number, blob) = blob.unzip();
-        let mut content = NewContent { commit, number, blob, added: Vec::new(), row_budget: COMMIT_EXTENTS_MAX };
+        let mut content =
+            NewContent { commit, number, blob, added: Vec::new(), row_budget: COMMIT_EXTENTS_MAX };
         let base = if commit.copies_ranges() { content.base(tx)? } else { None };
 
         let mut previous_end = 0;
         let mut blob_offset = 0;
         for &EditedRange { span, source } in &commit.ranges {
-            let fits = |end: &u64| span.offset >= previous_end && span.length > 0 && *end <= commit.size;
-            previous_end = span.offset.checked_add(span.length).filter(fits).ok_or(Refusal::InconsistentCommit)?;
+            let fits =
+                |end: &u64| span.offset >= previous_end && span.length > 0 && *end <= commit.size;
+            previous_end = span
+                .offset
+                .checked_add(span.length)
+                .filter(fits)
+                .ok_or(Refusal::InconsistentCommit)?;
 
             match source {
                 RangeSource::Upload => {
                     let blob = blob_number.ok_or(Refusal::InconsistentCommit)?;
-                    content.added.push(ExtentRecord { span, blob, from: blob_offset, commit: number });
+                    content.added.push(ExtentRecord {
+                        span,
+                        blob,
+                        from: blob_offset,
+                        commit: number,
+                    });
                     blob_offset += span.length;
                 }
                 RangeSource::Hole => {}
                 RangeSource::Base(offset) => {
-                    content.copy(tx, base.as_ref().ok_or(Refusal::InconsistentCommit)?, offset, span)?;
+                    content.copy(
+                        tx,
+                        base.as_ref().ok_or(Refusal::InconsistentCommit)?,
+                        offset,
+                        span,
+                    )?;
                 }
             }
         }
@@ -84,7 +102,10 @@ impl<'c> NewContent<'c> {
     ) -> Result<(), MetadataError> {
         let end = offset.checked_add(destination.length).ok_or(Refusal::InconsistentCommit)?;
         for extent in extent::all(&tx.state, base, (offset..end).into(), &mut self.row_budget)? {
-            let span = FileSpan { offset: destination.offset + (extent.span.offset - offset), ..extent.span };
+            let span = FileSpan {
+                offset: destination.offset + (extent.span.offset - offset),
+                ..extent.span
+            };
             self.added.push(ExtentRecord { span, commit: self.number, ..extent });
         }
         Ok(())
@@ -92,14 +113,20 @@ impl<'c> NewContent<'c> {
 
     /// Adds extents of other files, in file order. The commit must have no ranges.
     pub fn with_extents(self, extents: Vec<ExtentRecord>) -> NewContent<'c> {
-        let added = extents.into_iter().map(|extent| ExtentRecord { commit: self.number, ..extent }).collect();
+        let added = extents
+            .into_iter()
+            .map(|extent| ExtentRecord { commit: self.number, ..extent })
+            .collect();
         NewContent { added, ..self }
     }
 
     /// Returns true if the commit copies exactly the bytes of its base.
     pub fn is_whole_copy(&self, base: &FoundVersion) -> bool {
-        let is_in_place = |range: &EditedRange| range.source == RangeSource::Base(range.span.offset);
-        base.undone.is_none() && base.version.size == self.commit.size && self.commit.ranges.iter().all(is_in_place)
+        let is_in_place =
+            |range: &EditedRange| range.source == RangeSource::Base(range.span.offset);
+        base.undone.is_none()
+            && base.version.size == self.commit.size
+            && self.commit.ranges.iter().all(is_in_place)
     }
 
     /// Returns the base's digests if the commit is an exact copy of the base.
@@ -112,7 +139,8 @@ impl<'c> NewContent<'c> {
         self.blob.as_ref().map(BlobRecord::copies)
     }
 
-    /// Finds the base revision, if any. Fails with [`Refusal::NotFound`] if it is no longer readable.
+    /// Finds the base revision, if any. Fails with [`Refusal::NotFound`] if it is no longer
+    /// readable.
     pub fn base(&self, tx: &Transaction<'_>) -> Result<Option<FoundVersion>, MetadataError> {
         let Some(base) = self.commit.base else { return Ok(None) };
         Ok(Some(version::find(&tx.state, Some(tx.counters.time), base)?.ok_or(Refusal::NotFound)?))
@@ -133,10 +161,12 @@ impl<'c> NewContent<'c> {
         if let Some(base) = base {
             let mut row_budget = self.row_budget;
             let base_extents = extent::all(&tx.state, base, (0..size).into(), &mut row_budget)?;
-            let edited_ranges: RangeSet<u64> = self.commit.ranges.iter().map(|range| range.span.range()).collect();
+            let edited_ranges: RangeSet<u64> =
+                self.commit.ranges.iter().map(|range| range.span.range()).collect();
             for gap in edited_ranges.gaps(&(0..size)) {
                 extents.extend(
-                    extent::within(&base_extents, gap.into()).map(|part| ExtentRecord { commit: number, ..part }),
+                    extent::within(&base_extents, gap.into())
+                        .map(|part| ExtentRecord { commit: number, ..part }),
                 );
             }
         }
@@ -145,7 +175,8 @@ impl<'c> NewContent<'c> {
         let EditedLayout { layout, crowded } = match extents[..] {
             // A file that is exactly one whole blob needs no extent rows.
             [ExtentRecord { span, blob, .. }]
-                if span.length == size && BLOBS.referred(&tx.state, blob)?.length() == Some(size) =>
+                if span.length == size
+                    && BLOBS.referred(&tx.state, blob)?.length() == Some(size) =>
             {
                 uses::add(tx, [blob].into(), id, redundancy)?;
                 EditedLayout { layout: VersionLayout::Whole(blob), crowded: Vec::new() }
@@ -160,9 +191,14 @@ impl<'c> NewContent<'c> {
         };
 
         let chunk_size = match layout {
-            // Readers of a whole blob rely on this size. Look it up, because the blob may come from a part or from the base.
+            // Readers of a whole blob rely on this size. Look it up, because the blob may come from
+            // a part or from the base.
             VersionLayout::Whole(blob) => Some(BLOBS.referred(&tx.state, blob)?.chunk_size),
-            _ => self.blob.as_ref().map(|blob| blob.chunk_size).or(base.map(|base| base.version.chunk_size)),
+            _ => self
+                .blob
+                .as_ref()
+                .map(|blob| blob.chunk_size)
+                .or(base.map(|base| base.version.chunk_size)),
         };
 
         let version = VersionRecord {
@@ -171,9 +207,9 @@ impl<'c> NewContent<'c> {
             commit: number,
             committed_at: tx.request.time,
             stored_at: tx.counters.time,
-            object: self
-                .copied_digests(base)
-                .map(|digests| Box::new(ObjectRecord { digests: Some(digests), ..ObjectRecord::default() })),
+            object: self.copied_digests(base).map(|digests| {
+                Box::new(ObjectRecord { digests: Some(digests), ..ObjectRecord::default() })
+            }),
             user: tx.request.user.clone(),
             size,
             chunk_size: chunk_size.unwrap_or_default(),
@@ -190,7 +226,8 @@ impl<'c> NewContent<'c> {
         current: &VersionRecord,
     ) -> Result<NewVersion, MetadataError> {
         let start = if self.commit.mode == CommitMode::Append { current.size } else { 0 };
-        let size = start.checked_add(self.commit.size).filter(|size| *size <= EDITED_FILE_BYTES_MAX);
+        let size =
+            start.checked_add(self.commit.size).filter(|size| *size <= EDITED_FILE_BYTES_MAX);
         let size = size.ok_or(Refusal::TooLarge)?;
         if self.commit.ranges.is_empty() && size == current.size {
             return Ok(NewVersion { version: current.clone(), crowded: Vec::new() });
@@ -202,7 +239,10 @@ impl<'c> NewContent<'c> {
         // Cut out the bytes that the commit overwrites or truncates.
         let edited_spans = self.commit.ranges.iter().map(|range| shift(range.span));
         let truncated_span = FileSpan::from(size..current.size);
-        for span in edited_spans.chain([truncated_span]).filter_map(|span| span.overlap((0..current.size).into())) {
+        for span in edited_spans
+            .chain([truncated_span])
+            .filter_map(|span| span.overlap((0..current.size).into()))
+        {
             editor.cut(tx, span)?;
         }
 
@@ -216,7 +256,16 @@ impl<'c> NewContent<'c> {
         let user = tx.request.user.clone();
         let commit = self.number;
         let stored_at = tx.counters.time;
-        let version = VersionRecord { commit, committed_at, stored_at, user, size, layout, object: None, ..*current };
+        let version = VersionRecord {
+            commit,
+            committed_at,
+            stored_at,
+            user,
+            size,
+            layout,
+            object: None,
+            ..*current
+        };
         Ok(NewVersion { version, crowded })
     }
 
@@ -228,8 +277,15 @@ impl<'c> NewContent<'c> {
         redundancy: Redundancy,
         current: &VersionRecord,
     ) -> Result<NewVersion, MetadataError> {
-        let base = self.commit.base.map(|base| version::find(&tx.state, Some(tx.counters.time), base)).transpose()?;
-        let base = base.flatten().filter(|base| base.version.created == current.created).ok_or(Refusal::Replaced)?;
+        let base = self
+            .commit
+            .base
+            .map(|base| version::find(&tx.state, Some(tx.counters.time), base))
+            .transpose()?;
+        let base = base
+            .flatten()
+            .filter(|base| base.version.created == current.created)
+            .ok_or(Refusal::Replaced)?;
         if base.undone.is_none() && self.commit.size != current.size {
             return Err(Refusal::InconsistentCommit.into());
         }
@@ -242,8 +298,12 @@ impl<'c> NewContent<'c> {
         let merged_span = FileSpan::from(first.span.offset..last.span.end());
         let mut row_budget = self.row_budget;
         let base_extents = extent::all(&tx.state, &base, merged_span, &mut row_budget)?;
-        let current_extents =
-            extent::all(&tx.state, &FoundVersion { undone: None, ..base }, merged_span, &mut row_budget)?;
+        let current_extents = extent::all(
+            &tx.state,
+            &FoundVersion { undone: None, ..base },
+            merged_span,
+            &mut row_budget,
+        )?;
         let mut changed_ranges = differences(&base_extents, &current_extents);
         if current.size < merged_span.end() {
             changed_ranges.insert(current.size..merged_span.end());
@@ -251,14 +311,19 @@ impl<'c> NewContent<'c> {
 
         let mut editor = ExtentEditor::open(tx, current.id(inode), current, self.number)?;
         for extent in &self.added {
-            for part in changed_ranges.gaps(&extent.span.range()).filter_map(|gap| extent.within(gap.into())) {
+            for part in changed_ranges
+                .gaps(&extent.span.range())
+                .filter_map(|gap| extent.within(gap.into()))
+            {
                 editor.cut(tx, part.span)?;
                 editor.insert(tx, part)?;
             }
 
-            // Record the outdated parts as displaced, although no revision has them. This frees the blob later, even if none of it is used.
-            for unused in
-                changed_ranges.overlapping(extent.span.range()).filter_map(|range| extent.within(range.clone().into()))
+            // Record the outdated parts as displaced, although no revision has them. This frees the
+            // blob later, even if none of it is used.
+            for unused in changed_ranges
+                .overlapping(extent.span.range())
+                .filter_map(|range| extent.within(range.clone().into()))
             {
                 editor.displace(tx, unused);
             }
@@ -274,12 +339,20 @@ impl<'c> NewContent<'c> {
 /// They agree where both refer to the same byte of the same blob, or both have a hole.
 fn differences(first: &[ExtentRecord], second: &[ExtentRecord]) -> RangeSet<u64> {
     // Split the file at every extent boundary, and compare the sources of each part.
-    let mut bounds: Vec<u64> =
-        first.iter().chain(second).flat_map(|extent| [extent.span.offset, extent.span.end()]).collect();
+    let mut bounds: Vec<u64> = first
+        .iter()
+        .chain(second)
+        .flat_map(|extent| [extent.span.offset, extent.span.end()])
+        .collect();
     bounds.sort_unstable();
     bounds.dedup();
 
     let parts = bounds.windows(2).map(|pair| FileSpan::from(pair[0]..pair[1]));
-    let source = |extents, part| extent::within(extents, part).next().map(|extent| (extent.blob, extent.from));
-    parts.filter(|part| source(first, *part) != source(second, *part)).map(FileSpan::range).collect()
+    let source = |extents, part| {
+        extent::within(extents, part).next().map(|extent| (extent.blob, extent.from))
+    };
+    parts
+        .filter(|part| source(first, *part) != source(second, *part))
+        .map(FileSpan::range)
+        .collect()
 }

@@ -8,17 +8,21 @@ use crate::meta::inode::facts::{self, Facts, Origin};
 use crate::meta::inode::past_file::PastFile;
 use crate::meta::inode::requester::Requester;
 use crate::meta::inode::version::FoundVersion;
-use crate::meta::inode::{bucket, description, inodes, mark, quota, reservation, retention, trash, version};
+use crate::meta::inode::{
+    bucket, description, inodes, mark, quota, reservation, retention, trash, version,
+};
 use crate::meta::record::{
-    Amount, EntryTarget, InodePlace, InodeRecord, Link, ObjectRecord, Retention, TrashItem, TrashRecord,
+    Amount, EntryTarget, InodePlace, InodeRecord, Link, ObjectRecord, Retention, TrashItem,
+    TrashRecord,
 };
 use crate::meta::state::{INODES, Transaction};
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::{entries, object, path, removal, replication, versioning};
 use crate::model::{
-    BucketRefusal, CommitMode, Committed, Digests, ExtendedAttributes, FileAttributes, FileInfo, FilePath, FileType,
-    MultipartId, NewInode, NewObject, ObjectProperties, RemovalReason, Right, S3_ATTRIBUTES,
+    BucketRefusal, CommitMode, Committed, Digests, ExtendedAttributes, FileAttributes, FileInfo,
+    FilePath, FileType, MultipartId, NewInode, NewObject, ObjectProperties, RemovalReason, Right,
+    S3_ATTRIBUTES,
 };
 use crate::name::FileName;
 use crate::quorum::Redundancy;
@@ -78,15 +82,28 @@ impl<'c> NewFile<'c> {
     }
 
     /// Writes the file's version and inode, and links the file into its place.
-    pub fn create(self, tx: &mut Transaction<'_>, content: &NewContent<'_>) -> Result<CreatedFile, MetadataError> {
+    pub fn create(
+        self,
+        tx: &mut Transaction<'_>,
+        content: &NewContent<'_>,
+    ) -> Result<CreatedFile, MetadataError> {
         let base = content.base(tx)?;
         let directory = self.directory;
         let is_listed = !matches!(self.place, NewPlace::Nameless);
-        let redundancy = Redundancy::Copies(copies(tx, content, base.as_ref(), &self.inode, directory, is_listed)?);
+        let redundancy = Redundancy::Copies(copies(
+            tx,
+            content,
+            base.as_ref(),
+            &self.inode,
+            directory,
+            is_listed,
+        )?);
         let id = reservation::use_id(tx, self.inode.id)?;
 
-        let NewVersion { mut version, crowded } = content.replace(tx, id, redundancy, base.as_ref())?;
-        let mut object = ObjectRecord { upload: self.upload, ..*version.object.take().unwrap_or_default() };
+        let NewVersion { mut version, crowded } =
+            content.replace(tx, id, redundancy, base.as_ref())?;
+        let mut object =
+            ObjectRecord { upload: self.upload, ..*version.object.take().unwrap_or_default() };
         if let Some(digests) = self.digests {
             check_digests(digests)?;
             object.digests = Some(digests.clone());
@@ -94,26 +111,38 @@ impl<'c> NewFile<'c> {
 
         let (stated_facts, origin) = self.stated_facts(tx, content, base.as_ref())?;
         let file_type = stated_facts.attributes.file_type;
-        let marked_directories =
-            |tx: &Transaction<'_>| mark::of_inode(&tx.state, directory, &inodes::referred(&tx.state, directory)?);
+        let marked_directories = |tx: &Transaction<'_>| {
+            mark::of_inode(&tx.state, directory, &inodes::referred(&tx.state, directory)?)
+        };
 
         let (place, mut facts) = match self.place {
             NewPlace::Nameless => {
                 // A nameless file starts in the trash, so that it expires unless it gets a name.
-                let item = TrashRecord::new(TrashItem::Entry(EntryTarget::File(id)), marked_directories(tx)?);
+                let item = TrashRecord::new(
+                    TrashItem::Entry(EntryTarget::File(id)),
+                    marked_directories(tx)?,
+                );
                 let trash_key = trash::add(tx, Retention::Brief, &item);
                 (InodePlace::Trash(trash_key), stated_facts.complete(tx, origin, directory, None)?)
             }
             NewPlace::Part => (InodePlace::Kept(marked_directories(tx)?), stated_facts),
             NewPlace::Name(path, replaced) => {
                 let link = Link { directory, component: path.name.base().into() };
-                let unlink =
-                    |id| removal::unlink(tx, &link, EntryTarget::File(id), RemovalReason::Replaced, path.parents);
+                let unlink = |id| {
+                    removal::unlink(
+                        tx,
+                        &link,
+                        EntryTarget::File(id),
+                        RemovalReason::Replaced,
+                        path.parents,
+                    )
+                };
                 let replaced = replaced.map(unlink).transpose()?;
 
                 let first = entries::add(tx, path, EntryTarget::File(id), None)?;
                 self.begin_version(tx, &first, file_type, &mut object)?;
-                let facts = stated_facts.complete(tx, origin, first.directory, replaced.as_ref())?;
+                let facts =
+                    stated_facts.complete(tx, origin, first.directory, replaced.as_ref())?;
                 (InodePlace::Linked { first, count: 1 }, facts)
             }
         };
@@ -128,7 +157,14 @@ impl<'c> NewFile<'c> {
 
         let body = version::set(tx, id, None, version, redundancy, false)?;
         let Facts { attributes, extended } = facts;
-        let record = InodeRecord { attributes, changed: tx.request.time, extended, place, body, named: None.into() };
+        let record = InodeRecord {
+            attributes,
+            changed: tx.request.time,
+            extended,
+            place,
+            body,
+            named: None.into(),
+        };
         inodes::put(tx, id, &record)?;
         check_nameless(tx, id, &record)?;
         Ok(CreatedFile { id, record, crowded })
@@ -147,7 +183,9 @@ impl<'c> NewFile<'c> {
 
         // An object takes the attributes of its base only if it is a whole copy of the base.
         let is_copy = self.properties.is_none()
-            || is_whole && matches!(self.place, NewPlace::Name(..)) && tx.has(Behaviour::CommonFacts);
+            || is_whole
+                && matches!(self.place, NewPlace::Name(..))
+                && tx.has(Behaviour::CommonFacts);
         let source = match commit.base {
             Some(revision) if is_copy => facts_of(tx, revision)?,
             _ => None,
@@ -186,7 +224,8 @@ impl<'c> NewFile<'c> {
     ) -> Result<(), MetadataError> {
         let bucket = bucket::versioned_above(tx, link.directory)?;
         if let Some(bucket) = &bucket {
-            let key = versioning::key_of(bucket, &description::whole_name(&tx.state, link)?, file_type);
+            let key =
+                versioning::key_of(bucket, &description::whole_name(&tx.state, link)?, file_type);
             object.has_id = versioning::begin(tx, bucket, &key.ok_or(BucketRefusal::Sealed)?)?;
         }
 
@@ -206,11 +245,19 @@ fn facts_of(tx: &Transaction<'_>, revision: Revision) -> Result<Option<Facts>, M
         None => tx.get(INODES, revision.inode)?,
     };
 
-    let is_current =
-        file.as_ref().and_then(InodeRecord::version).is_some_and(|version| version.commit == revision.commit);
-    let old = if is_current { None } else { version::find_old(&tx.state, Some(tx.counters.time), revision)? };
-    let old_facts = old.and_then(|old| Some(Facts { attributes: old.attributes, extended: old.extended.0? }));
-    Ok(old_facts.or(file.map(|InodeRecord { attributes, extended, .. }| Facts { attributes, extended })))
+    let is_current = file
+        .as_ref()
+        .and_then(InodeRecord::version)
+        .is_some_and(|version| version.commit == revision.commit);
+    let old = if is_current {
+        None
+    } else {
+        version::find_old(&tx.state, Some(tx.counters.time), revision)?
+    };
+    let old_facts =
+        old.and_then(|old| Some(Facts { attributes: old.attributes, extended: old.extended.0? }));
+    Ok(old_facts
+        .or(file.map(|InodeRecord { attributes, extended, .. }| Facts { attributes, extended })))
 }
 
 /// Creates an S3 object. See [`NewFile::upload`] for `upload`.
@@ -235,27 +282,38 @@ pub fn create_object(
     let place = NewPlace::Name(&path, replaced);
     let digests = digests.as_ref();
     let properties = Some(properties);
-    let new_file = NewFile { inode, directory, place, digests, properties, upload }.create(tx, content)?;
+    let new_file =
+        NewFile { inode, directory, place, digests, properties, upload }.create(tx, content)?;
 
-    let stored_object =
-        FoundObject { is_latest: true, row: None, inode: Some((new_file.id, new_file.record.clone())), moved: None }
-            .stored(&bucket)?;
+    let stored_object = FoundObject {
+        is_latest: true,
+        row: None,
+        inode: Some((new_file.id, new_file.record.clone())),
+        moved: None,
+    }
+    .stored(&bucket)?;
     let committed = new_file.committed(Some(&key.name))?;
-    // Omit the extended attributes: the caller already has them, and the result is stored for retries.
+    // Omit the extended attributes: the caller already has them, and the result is stored for
+    // retries.
     let file = FileInfo { extended: ExtendedAttributes::default(), ..committed.file };
     Ok(Committed { file, object: Some(stored_object), ..committed })
 }
 
 /// Fails if the checksum is longer than any supported kind.
 fn check_digests(digests: &Digests) -> Result<(), Refusal> {
-    let is_short = digests.checksum.as_ref().is_none_or(|checksum| checksum.value.len() <= CHECKSUM_BYTES_MAX);
+    let is_short =
+        digests.checksum.as_ref().is_none_or(|checksum| checksum.value.len() <= CHECKSUM_BYTES_MAX);
     if is_short { Ok(()) } else { Err(Refusal::Malformed) }
 }
 
 /// Fails if a file is in the trash, and would not fit into its quotas.
 ///
 /// The trash does not count against quotas, so a file could otherwise grow there without limit.
-pub fn check_nameless(tx: &mut Transaction<'_>, id: InodeId, file: &InodeRecord) -> Result<(), MetadataError> {
+pub fn check_nameless(
+    tx: &mut Transaction<'_>,
+    id: InodeId,
+    file: &InodeRecord,
+) -> Result<(), MetadataError> {
     if !matches!(file.place, InodePlace::Trash(_)) {
         return Ok(());
     }
@@ -280,21 +338,26 @@ fn copies(
     let base_copies = base.map(|base| base.redundancy.copies());
 
     if !tx.request.is_privileged && new.replication.is_none() {
-        // Only a caller with the manage right may deviate from the directory's replication. Check here, because the upload may have been opened for another directory.
+        // Only a caller with the manage right may deviate from the directory's replication. Check
+        // here, because the upload may have been opened for another directory.
         let inherited = inherited()?;
         let is_manager = || -> Result<bool, StateError> {
             let parent = inodes::referred(&tx.state, directory)?;
             Ok(Requester::of(tx)?.at_first_name(&tx.state, directory, &parent)?.has(Right::Manage))
         };
-        if upload_copies.into_iter().chain(base_copies).all(|copies| copies == inherited) || !is_manager()? {
+        if upload_copies.into_iter().chain(base_copies).all(|copies| copies == inherited)
+            || !is_manager()?
+        {
             return Ok(inherited);
         }
     }
 
-    // An open upload's replication was checked when it was opened. A small upload's replication comes from the client.
-    let is_checked =
-        matches!(content.commit.upload, Some(CheckedUpload::Open(_))) || content.commit.mode == CommitMode::Append;
-    let requested_copies = if base.is_none() { new.replication.or(upload_copies) } else { new.replication };
+    // An open upload's replication was checked when it was opened. A small upload's replication
+    // comes from the client.
+    let is_checked = matches!(content.commit.upload, Some(CheckedUpload::Open(_)))
+        || content.commit.mode == CommitMode::Append;
+    let requested_copies =
+        if base.is_none() { new.replication.or(upload_copies) } else { new.replication };
     let existing_copies = upload_copies.max(base_copies);
 
     match (requested_copies, existing_copies) {

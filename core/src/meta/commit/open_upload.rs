@@ -49,7 +49,10 @@ pub fn list_uploads(
     Ok(page)
 }
 
-fn open_upload(UploadRecords { upload, blob, open }: UploadRecords, now: ClusterTime) -> OpenUpload {
+fn open_upload(
+    UploadRecords { upload, blob, open }: UploadRecords,
+    now: ClusterTime,
+) -> OpenUpload {
     OpenUpload {
         blob: upload.blob,
         chunk_size: blob.chunk_size,

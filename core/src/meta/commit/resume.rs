@@ -1,6 +1,9 @@
-//! Resumes interrupted uploads: a new run of the client takes over the open upload of an earlier run.
+//! Resumes interrupted uploads: a new run of the client takes over the open upload of an earlier
+//! run.
 //!
-//! An upload matches if it has the same user, name, source size, modification time, chunk size and replication. The new run replaces the upload's nonce (random id), so that all further requests from the earlier run are refused.
+//! An upload matches if it has the same user, name, source size, modification time, chunk size and
+//! replication. The new run replaces the upload's nonce (random id), so that all further requests
+//! from the earlier run are refused.
 
 use super::upload;
 use super::upload::UploadRecords;
@@ -15,7 +18,9 @@ use crate::meta::table::{MetadataError, StateReader};
 use crate::model::UploadTarget;
 use crate::time::FileTime;
 use crate::unit::ChunkSize;
-use crate::wire::metadata::{FoundUpload, LocateUpload, RecordedChunk, ResumeUpload, ResumedUpload, UploadDifference};
+use crate::wire::metadata::{
+    FoundUpload, LocateUpload, RecordedChunk, ResumeUpload, ResumedUpload, UploadDifference,
+};
 use serde::{Deserialize, Serialize};
 
 /// Gives the newest open upload of the same source file to a new run of the client.
@@ -29,7 +34,8 @@ pub struct TakeOverUpload {
     pub size: u64,
     /// The modification time of the source file. It replaces the time from the earlier run.
     pub source_time: FileTime,
-    /// True if the modification time can differ, because the client compares all uploaded bytes with the source file.
+    /// True if the modification time can differ, because the client compares all uploaded bytes
+    /// with the source file.
     pub compared: bool,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
@@ -39,7 +45,8 @@ pub struct TakeOverUpload {
 
 impl From<ResumeUpload> for TakeOverUpload {
     fn from(request: ResumeUpload) -> TakeOverUpload {
-        let ResumeUpload { nonce, target, size, source_time, compared, chunk_size, replication } = request;
+        let ResumeUpload { nonce, target, size, source_time, compared, chunk_size, replication } =
+            request;
         TakeOverUpload { nonce, target, size, source_time, compared, chunk_size, replication }
     }
 }
@@ -65,8 +72,12 @@ enum UploadMatch {
 
 /// Takes over the newest open upload that matches the request, if there is one.
 ///
-/// The upload gets the request's nonce (random id), so that its previous owner can no longer change it.
-pub fn resume(tx: &mut Transaction<'_>, request: &TakeOverUpload) -> Result<FoundUpload, MetadataError> {
+/// The upload gets the request's nonce (random id), so that its previous owner can no longer change
+/// it.
+pub fn resume(
+    tx: &mut Transaction<'_>,
+    request: &TakeOverUpload,
+) -> Result<FoundUpload, MetadataError> {
     let records = match search(&tx.state, &tx.request.user, request)? {
         UploadMatch::Settled(reply) => return Ok(reply),
         UploadMatch::Fits(records) => *records,
@@ -86,7 +97,8 @@ pub fn resume(tx: &mut Transaction<'_>, request: &TakeOverUpload) -> Result<Foun
 
 /// Returns the result of [`TakeOverUpload`] if the request changes nothing.
 ///
-/// Returns `None` if there is an upload to take over. The leader must then write the command to the log.
+/// Returns `None` if there is an upload to take over. The leader must then write the command to the
+/// log.
 ///
 /// # Errors
 /// Fails if the command would be refused in the current state.
@@ -95,7 +107,11 @@ pub fn resumption_state(
     user: &str,
     request: &TakeOverUpload,
 ) -> Result<Option<FoundUpload>, MetadataError> {
-    Ok(if let UploadMatch::Settled(reply) = search(view, user, request)? { Some(reply) } else { None })
+    Ok(if let UploadMatch::Settled(reply) = search(view, user, request)? {
+        Some(reply)
+    } else {
+        None
+    })
 }
 
 /// Builds the reply for an upload that the client can resume.
@@ -109,7 +125,11 @@ fn resumed(UploadRecords { upload, blob, open }: &UploadRecords) -> FoundUpload 
 }
 
 /// Finds the newest open upload of `user` that matches the request.
-fn search(view: &dyn StateReader, user: &str, request: &TakeOverUpload) -> Result<UploadMatch, MetadataError> {
+fn search(
+    view: &dyn StateReader,
+    user: &str,
+    request: &TakeOverUpload,
+) -> Result<UploadMatch, MetadataError> {
     // An earlier try of this request may have taken the upload over already.
     if let Some(own_upload) = UPLOADS.get(view, request.nonce)? {
         return Ok(UploadMatch::Settled(resumed(&upload::read(view, own_upload.blob)?)));
@@ -117,9 +137,12 @@ fn search(view: &dyn StateReader, user: &str, request: &TakeOverUpload) -> Resul
 
     let replication = upload::copies(view, &request.target, request.replication)?;
     let mut newest_difference = None;
-    for blob in upload::of_name(view, &upload::whole_name(view, &request.target)?, RESUME_CANDIDATES_MAX)? {
+    for blob in
+        upload::of_name(view, &upload::whole_name(view, &request.target)?, RESUME_CANDIDATES_MAX)?
+    {
         let candidate = upload::read(view, blob)?;
-        // Skip other users' uploads, and uploads without a source file: their client may still be appending or editing.
+        // Skip other users' uploads, and uploads without a source file: their client may still be
+        // appending or editing.
         if candidate.upload.source_time.is_none() || candidate.upload.user != user {
             continue;
         }
@@ -158,7 +181,10 @@ fn difference(
 ///
 /// # Errors
 /// [`UploadGone`](crate::refusal::Refusal::UploadGone) if the caller does not own the upload.
-pub fn locate_upload(view: &dyn StateReader, request: &LocateUpload) -> Result<Vec<OpenGroup>, MetadataError> {
+pub fn locate_upload(
+    view: &dyn StateReader,
+    request: &LocateUpload,
+) -> Result<Vec<OpenGroup>, MetadataError> {
     let (record, open) = allocation::find_open(view, request.blob, request.nonce)?;
     let mut generations = StoreGenerations::default();
     let limit = (request.limit as usize).min(LOCATE_PAGE_MAX);
@@ -188,6 +214,7 @@ fn open_group(
     }
 
     let nodes = generations.present(view, &group)?;
-    let allocation = Allocation { nodes, ..allocation::allocation(view, number, record, index, &group)? };
+    let allocation =
+        Allocation { nodes, ..allocation::allocation(view, number, record, index, &group)? };
     Ok(OpenGroup { allocation, chunks })
 }

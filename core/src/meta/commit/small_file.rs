@@ -1,20 +1,25 @@
 //! Small files: they have one chunk, and one log entry stores them.
 //!
 //! 1. The leader reserves many blob numbers with one log entry ([`reserve`]).
-//! 2. For a small file, it gives the client one of these numbers and storage nodes for the chunk, with a signature. Metadata
-//!    does not change.
-//! 3. The client sends the chunk, and brings everything back with its commit. The leader checks the signature, and that the
-//!    storage nodes have the chunk ([`confirm_small_file`]). The commit creates the blob ([`store`]).
+//! 2. For a small file, it gives the client one of these numbers and storage nodes for the chunk,
+//!    with a signature. Metadata does not change.
+//! 3. The client sends the chunk, and brings everything back with its commit. The leader checks the
+//!    signature, and that the storage nodes have the chunk ([`confirm_small_file`]). The commit
+//!    creates the blob ([`store`]).
 //!
-//! Until then, storage nodes may have a chunk that metadata does not know. They keep it while its number is reserved.
+//! Until then, storage nodes may have a chunk that metadata does not know. They keep it while its
+//! number is reserved.
 //!
-//! A refusal for an expired permit or a lost replica is final. No other try of that commit can succeed, so the client may fall back to a normal upload.
+//! A refusal for an expired permit or a lost replica is final. No other try of that commit can
+//! succeed, so the client may fall back to a normal upload.
 
 use super::admission::ChargedTarget;
 use super::checked::CheckedCommit;
 use super::upload;
 use crate::id::{BlobId, BlobNumber, ChunkId, ChunkIndex, Epoch, GroupIndex, NodeId};
-use crate::limit::{REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX};
+use crate::limit::{
+    REPLICATION_MAX, RESERVED_IDS, RESERVED_IDS_MS, RESERVED_RANGES_MAX, SMALL_FILE_BYTES_MAX,
+};
 use crate::meta::blob::allocation;
 use crate::meta::blob::allocation::Allocation;
 use crate::meta::cluster::query;
@@ -53,7 +58,8 @@ pub struct SmallBlob {
     pub chunk_size: ChunkSize,
     /// The number of replicas that the chunk should have.
     pub replication: u8,
-    /// The storage nodes to which the chunk was sent, as registered when the leader checked the proofs.
+    /// The storage nodes to which the chunk was sent, as registered when the leader checked the
+    /// proofs.
     pub nodes: Vec<PlacedNode>,
     /// The only chunk, with the nodes that have proved that they hold it.
     pub chunk: ChunkReport,
@@ -72,7 +78,8 @@ pub fn small_file_placement(
     write_quorum: WriteQuorum,
     nodes: Vec<NodeId>,
 ) -> Allocation {
-    let chunk_size = ChunkSize::try_from(SMALL_FILE_BYTES_MAX).map_or(chunk_size, |largest| largest.min(chunk_size));
+    let chunk_size = ChunkSize::try_from(SMALL_FILE_BYTES_MAX)
+        .map_or(chunk_size, |largest| largest.min(chunk_size));
     Allocation { blob, group: GroupIndex(0), epoch: Epoch::FIRST, chunk_size, write_quorum, nodes }
 }
 
@@ -81,7 +88,8 @@ pub fn reserve(tx: &mut Transaction<'_>, _: &ReserveIds) -> Result<ReservedIds, 
     let counters = &mut tx.counters;
     let next = BlobNumber(counters.next_blob.0 + RESERVED_IDS);
     let ids = std::mem::replace(&mut counters.next_blob, next)..next;
-    let reservation = ReservedIds { ids, until: counters.time.plus(Duration::from_millis(RESERVED_IDS_MS)) };
+    let reservation =
+        ReservedIds { ids, until: counters.time.plus(Duration::from_millis(RESERVED_IDS_MS)) };
 
     // Keep the unexpired reservations, but drop the oldest if there are too many.
     let mut ranges: Vec<ReservedIds> = counters.reserved_now().cloned().collect();
@@ -128,7 +136,10 @@ fn build_group(
 ///
 /// # Errors
 /// Fails if a commit to the target would fail now.
-pub fn preparation_state(view: &dyn StateReader, request: &PrepareBlob) -> Result<(u8, WriteQuorum), MetadataError> {
+pub fn preparation_state(
+    view: &dyn StateReader,
+    request: &PrepareBlob,
+) -> Result<(u8, WriteQuorum), MetadataError> {
     let replication = upload::copies(view, &request.target, request.replication)?;
     ChargedTarget::find(view, &request.target)?.admit(view, request.size.into())?;
     Ok((replication, query::quorum(view, replication)?))
@@ -136,14 +147,26 @@ pub fn preparation_state(view: &dyn StateReader, request: &PrepareBlob) -> Resul
 
 /// Checks the signed placement and the proofs that a client sends with a small file's commit.
 ///
-/// If a proof is invalid, or the replicas do not meet the signed write quorum, the result names no holders. The commit is then refused, unless an earlier try was executed. `client` is the name in the client's certificate.
+/// If a proof is invalid, or the replicas do not meet the signed write quorum, the result names no
+/// holders. The commit is then refused, unless an earlier try was executed. `client` is the name in
+/// the client's certificate.
 ///
 /// # Errors
-/// [`Refusal::TokenInvalid`] if the leader has not signed the placement for this client. [`Refusal::Malformed`]. Also fails if `nodes` is outdated.
-pub fn confirm_small_file(nodes: &StorageNodes, client: &str, upload: SmallUpload) -> Result<SmallBlob, Refusal> {
-    let SmallUpload { prepared: PreparedBlob { replication, placement, permit }, chunk_size, mut chunk } = upload;
+/// [`Refusal::TokenInvalid`] if the leader has not signed the placement for this client.
+/// [`Refusal::Malformed`]. Also fails if `nodes` is outdated.
+pub fn confirm_small_file(
+    nodes: &StorageNodes,
+    client: &str,
+    upload: SmallUpload,
+) -> Result<SmallBlob, Refusal> {
+    let SmallUpload {
+        prepared: PreparedBlob { replication, placement, permit },
+        chunk_size,
+        mut chunk,
+    } = upload;
     let key = nodes.leader_key().ok_or(Refusal::Unavailable)?;
-    // Check only the signature here. Expiry is checked when the log entry is applied, after all earlier tries.
+    // Check only the signature here. Expiry is checked when the log entry is applied, after all
+    // earlier tries.
     key.check(&placement.permission(client), &permit, ClusterTime(0))?;
 
     let placed_nodes = placement.nodes.iter().map(|address| {
@@ -155,31 +178,48 @@ pub fn confirm_small_file(nodes: &StorageNodes, client: &str, upload: SmallUploa
     let id = ChunkId { blob: placement.blob, index: CHUNK };
     let proofs = std::mem::take(&mut chunk.proofs);
     let is_proved = |(holder, proof): (&NodeId, &CopyProof)| {
-        nodes.key(*holder).and_then(|key| key.proved_length(id, placement.epoch, chunk.checksum, proof))
+        nodes
+            .key(*holder)
+            .and_then(|key| key.proved_length(id, placement.epoch, chunk.checksum, proof))
             == Some(chunk.length)
     };
 
-    // Use the signed quorum, so that every try gets the same result even if the cluster's quorum changes.
+    // Use the signed quorum, so that every try gets the same result even if the cluster's quorum
+    // changes.
     let has_quorum = placement.has_quorum(|node| chunk.holders.contains(&node));
-    let is_durable =
-        has_quorum && proofs.len() == chunk.holders.len() && chunk.holders.iter().zip(&proofs).all(is_proved);
+    let is_durable = has_quorum
+        && proofs.len() == chunk.holders.len()
+        && chunk.holders.iter().zip(&proofs).all(is_proved);
     if !is_durable {
         chunk.holders.clear();
     }
 
-    Ok(SmallBlob { blob: placement.blob, until: permit.expires, chunk_size, replication, nodes: placed_nodes, chunk })
+    Ok(SmallBlob {
+        blob: placement.blob,
+        until: permit.expires,
+        chunk_size,
+        replication,
+        nodes: placed_nodes,
+        chunk,
+    })
 }
 
 /// Returns the number of replicas of the file that a commit writes.
 ///
 /// # Errors
 /// Fails if the commit's target would be refused.
-pub fn copies_of_target(view: &dyn StateReader, commit: &CheckedCommit) -> Result<u8, MetadataError> {
-    let of_key = |key: &ObjectKey| replication::inherited(view, path::last_directory(view, &key.path())?);
+pub fn copies_of_target(
+    view: &dyn StateReader,
+    commit: &CheckedCommit,
+) -> Result<u8, MetadataError> {
+    let of_key =
+        |key: &ObjectKey| replication::inherited(view, path::last_directory(view, &key.path())?);
 
     match (&commit.target, commit.mode) {
         (CommitTarget::Inode(id), _) => upload::copies(view, &UploadTarget::Inode(*id), None),
-        (CommitTarget::Nameless(id, new), _) => upload::copies(view, &UploadTarget::Nameless(*id), new.replication),
+        (CommitTarget::Nameless(id, new), _) => {
+            upload::copies(view, &UploadTarget::Nameless(*id), new.replication)
+        }
         (CommitTarget::Path(path, new), CommitMode::Append) => {
             upload::copies(view, &UploadTarget::Append(path.clone()), new.replication)
         }
@@ -194,7 +234,9 @@ pub fn copies_of_target(view: &dyn StateReader, commit: &CheckedCommit) -> Resul
 /// Creates a small blob. The caller must then record the version that uses it.
 ///
 /// # Errors
-/// [`Refusal::TokenExpired`] if its deadline has passed. [`Refusal::CopiesLost`] if a replica was not proved, or its node has replaced its disk. [`Refusal::UploadGone`] if another commit has used the blob.
+/// [`Refusal::TokenExpired`] if its deadline has passed. [`Refusal::CopiesLost`] if a replica was
+/// not proved, or its node has replaced its disk. [`Refusal::UploadGone`] if another commit has
+/// used the blob.
 pub fn store(tx: &mut Transaction<'_>, small: &SmallBlob) -> Result<BlobRecord, MetadataError> {
     let SmallBlob { blob, until, chunk_size, replication, ref nodes, ref chunk } = *small;
     if tx.get(BLOBS, blob.number)?.is_some() {
@@ -211,7 +253,12 @@ pub fn store(tx: &mut Transaction<'_>, small: &SmallBlob) -> Result<BlobRecord, 
     tx.put_group(blob.number, CHUNK.group(), &group, replication)?;
 
     let state = BlobState::Stored { length: chunk.length.into(), first_user: None };
-    let record = BlobRecord { random: blob.random, chunk_size, redundancy: Redundancy::Copies(replication), state };
+    let record = BlobRecord {
+        random: blob.random,
+        chunk_size,
+        redundancy: Redundancy::Copies(replication),
+        state,
+    };
     tx.put(BLOBS, blob.number, &record);
     Ok(record)
 }

@@ -8,7 +8,8 @@ use crate::meta::blob::{allocation, charge, freed};
 use crate::meta::cluster::query;
 use crate::meta::inode::{description, inodes};
 use crate::meta::record::{
-    BlobRecord, BlobState, GroupRecord, InodeBody, InodeRecord, OpenBlob, UploadCharge, UploadRecord,
+    BlobRecord, BlobState, GroupRecord, InodeBody, InodeRecord, OpenBlob, UploadCharge,
+    UploadRecord,
 };
 use crate::meta::state::{BLOBS, GROUPS, OPEN_UPLOADS, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -49,11 +50,21 @@ impl CreateUpload {
     #[must_use]
     pub fn new(request: CreateBlob, nodes: Vec<NodeId>, random: u64) -> CreateUpload {
         let CreateBlob { nonce, target, chunk_size, replication, size_hint, source_time } = request;
-        CreateUpload { nonce, target, chunk_size, replication, size_hint, source_time, nodes, random }
+        CreateUpload {
+            nonce,
+            target,
+            chunk_size,
+            replication,
+            size_hint,
+            source_time,
+            nodes,
+            random,
+        }
     }
 }
 
-/// An open upload, like [`CreatedBlob`](crate::wire::metadata::CreatedBlob) but without the addresses of nodes.
+/// An open upload, like [`CreatedBlob`](crate::wire::metadata::CreatedBlob) but without the
+/// addresses of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedUpload {
     /// The blob that the upload creates.
@@ -67,8 +78,12 @@ pub struct CreatedUpload {
 /// Opens an upload, and assigns storage nodes to its first group of chunks.
 ///
 /// Repeating the command has no further effect.
-pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<CreatedUpload, MetadataError> {
-    let CreateUpload { nonce, chunk_size, size_hint, source_time, ref nodes, random, .. } = *command;
+pub fn create(
+    tx: &mut Transaction<'_>,
+    command: &CreateUpload,
+) -> Result<CreatedUpload, MetadataError> {
+    let CreateUpload { nonce, chunk_size, size_hint, source_time, ref nodes, random, .. } =
+        *command;
     if let Some(upload) = find_by_nonce(&tx.state, nonce)? {
         return Ok(upload);
     }
@@ -77,11 +92,16 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
     let charged_target = ChargedTarget::find(&tx.state, &command.target)?;
     charged_target.admit(&tx.state, size_hint.unwrap_or(0))?;
 
-    // Drop surplus nodes: the target's replication may have been lowered since the leader chose them.
-    let nodes =
-        if command.replication.is_none() { &nodes[..usize::from(replication).min(nodes.len())] } else { &nodes[..] };
+    // Drop surplus nodes: the target's replication may have been lowered since the leader chose
+    // them.
+    let nodes = if command.replication.is_none() {
+        &nodes[..usize::from(replication).min(nodes.len())]
+    } else {
+        &nodes[..]
+    };
     let is_empty = nodes.is_empty() && size_hint == Some(0);
-    let first_nodes = if is_empty { None } else { Some(allocation::place(tx, nodes, replication)?) };
+    let first_nodes =
+        if is_empty { None } else { Some(allocation::place(tx, nodes, replication)?) };
 
     let blob = tx.draw_blob();
     let name = whole_name(&tx.state, &command.target)?;
@@ -95,7 +115,11 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
         losses: tx.counters.losses,
     };
     let redundancy = Redundancy::Copies(replication);
-    tx.put(BLOBS, blob, &BlobRecord { random, chunk_size, redundancy, state: BlobState::Open(open.clone()) });
+    tx.put(
+        BLOBS,
+        blob,
+        &BlobRecord { random, chunk_size, redundancy, state: BlobState::Open(open.clone()) },
+    );
     if let Some(nodes) = first_nodes {
         tx.put_group(blob, GroupIndex(0), &GroupRecord::new(Epoch::FIRST, nodes), replication)?;
     }
@@ -105,7 +129,8 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
     let charge = UploadCharge { credit: charged_target.credit, ..UploadCharge::default() };
     let is_signed = tx.request.is_signed;
     let marked = charged_target.marked;
-    let record = UploadRecord { blob, user, name, size_hint, source_time, is_signed, marked, charge };
+    let record =
+        UploadRecord { blob, user, name, size_hint, source_time, is_signed, marked, charge };
     charge::put(tx, record, &open, chunk_size)?;
     charge::check_unreported(tx)?;
     tx.counters.open_uploads += 1;
@@ -114,7 +139,10 @@ pub fn create(tx: &mut Transaction<'_>, command: &CreateUpload) -> Result<Create
 }
 
 /// Returns the open upload with this nonce (random id), if there is one.
-fn find_by_nonce(view: &dyn StateReader, nonce: UploadNonce) -> Result<Option<CreatedUpload>, StateError> {
+fn find_by_nonce(
+    view: &dyn StateReader,
+    nonce: UploadNonce,
+) -> Result<Option<CreatedUpload>, StateError> {
     let Some(UploadRecord { blob, .. }) = UPLOADS.get(view, nonce)? else { return Ok(None) };
     let record = BLOBS.referred(view, blob)?;
 
@@ -162,7 +190,9 @@ pub fn copies(
 
     let default = match target {
         UploadTarget::Inode(id) => of_file(*id)?,
-        UploadTarget::Nameless(id) => replication::inherited(view, inodes::directory_or_root(view, *id)?.0)?,
+        UploadTarget::Nameless(id) => {
+            replication::inherited(view, inodes::directory_or_root(view, *id)?.0)?
+        }
         UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
             match (target, path::occupant(view, path)?) {
                 (UploadTarget::Create(_), (_, Some(_))) => return Err(Refusal::NameExists.into()),
@@ -176,7 +206,10 @@ pub fn copies(
 }
 
 /// Returns the current full path of an upload's target.
-pub fn whole_name(view: &dyn StateReader, target: &UploadTarget) -> Result<FileName, MetadataError> {
+pub fn whole_name(
+    view: &dyn StateReader,
+    target: &UploadTarget,
+) -> Result<FileName, MetadataError> {
     let name_of = |id| description::name_of(view, id, &inodes::referred(view, id)?);
     let join = |start, name: &FileName| match start {
         InodeId::ROOT => Ok(name.clone()),
@@ -188,7 +221,9 @@ pub fn whole_name(view: &dyn StateReader, target: &UploadTarget) -> Result<FileN
 
     match target {
         UploadTarget::Inode(id) => Ok(name_of(*id)?),
-        UploadTarget::Nameless(id) => join(inodes::directory_or_root(view, *id)?.0, &FileName::of_nameless(*id)),
+        UploadTarget::Nameless(id) => {
+            join(inodes::directory_or_root(view, *id)?.0, &FileName::of_nameless(*id))
+        }
         UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
             join(path.start, &path.name)
         }
@@ -206,8 +241,10 @@ pub fn abort(tx: &mut Transaction<'_>, request: &AbortUpload) -> Result<bool, Me
     close(tx, open.nonce)?;
     freed::free(tx, freed::uploaded_so_far(request.blob, &record, open))?;
 
-    // The quota is refunded at once, so the chunks must not stay until the next regular backup. Count all allocated chunks, because some may be stored but unreported.
-    let allocated_bytes = u64::from(open.groups) * u64::from(CHUNKS_PER_GROUP) * u64::from(record.chunk_size.bytes());
+    // The quota is refunded at once, so the chunks must not stay until the next regular backup.
+    // Count all allocated chunks, because some may be stored but unreported.
+    let allocated_bytes =
+        u64::from(open.groups) * u64::from(CHUNKS_PER_GROUP) * u64::from(record.chunk_size.bytes());
     freed::count_waste(tx, allocated_bytes)?;
     Ok(true)
 }
@@ -223,7 +260,11 @@ pub fn close(tx: &mut Transaction<'_>, nonce: UploadNonce) -> Result<(), StateEr
 }
 
 /// Returns the blobs of the newest `limit` open uploads of a name, newest first.
-pub fn of_name(view: &dyn StateReader, name: &FileName, limit: usize) -> Result<Vec<BlobNumber>, StateError> {
+pub fn of_name(
+    view: &dyn StateReader,
+    name: &FileName,
+    limit: usize,
+) -> Result<Vec<BlobNumber>, StateError> {
     let key = |number| (NameBytes::from(name), Reverse(BlobNumber(number)));
     let keys = OPEN_UPLOADS.range(key(u64::MAX)..=key(0)).keys(view, limit)?;
     Ok(keys.into_iter().map(|(_, Reverse(blob))| blob).collect())
@@ -240,6 +281,8 @@ pub struct UploadRecords {
 /// Reads the upload of a blob that must be open.
 pub fn read(view: &dyn StateReader, number: BlobNumber) -> Result<UploadRecords, StateError> {
     let blob = BLOBS.referred(view, number)?;
-    let BlobState::Open(open) = blob.state.clone() else { return Err(BLOBS.damaged(number).into()) };
+    let BlobState::Open(open) = blob.state.clone() else {
+        return Err(BLOBS.damaged(number).into());
+    };
     Ok(UploadRecords { upload: UPLOADS.referred(view, open.nonce)?, blob, open })
 }

@@ -1,12 +1,15 @@
 //! User quotas. One such quota covers a user's home and all of its buckets together.
 //!
-//! A user's usage is summed on demand, so no stored total can drift. An administrator limits the number of a user's buckets, and thus the cost of the sum.
+//! A user's usage is summed on demand, so no stored total can drift. An administrator limits the
+//! number of a user's buckets, and thus the cost of the sum.
 
 use super::usage::{self, QuotaUsage};
 use super::{inodes, mark};
 use crate::id::InodeId;
 use crate::meta::record::{AccountRecord, Amount};
-use crate::meta::state::{ACCOUNT_DIRECTORIES, ACCOUNTS, OWNED_BUCKETS, QUOTAS, Transaction, USERS};
+use crate::meta::state::{
+    ACCOUNT_DIRECTORIES, ACCOUNTS, OWNED_BUCKETS, QUOTAS, Transaction, USERS,
+};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{BucketRefusal, Quota};
 
@@ -21,10 +24,19 @@ pub fn of(view: &dyn StateReader, directory: InodeId) -> Result<Option<AccountRe
 /// Returns the lower of a directory's own quota and its user's quota, for each limit.
 ///
 /// These limits bound the directory's trash.
-pub fn lowest_limits(view: &dyn StateReader, directory: InodeId) -> Result<Option<Quota>, StateError> {
+pub fn lowest_limits(
+    view: &dyn StateReader,
+    directory: InodeId,
+) -> Result<Option<Quota>, StateError> {
     let lower = |first: Option<u64>, second| first.into_iter().chain(second).min();
-    let quotas = QUOTAS.get(view, directory)?.into_iter().chain(of(view, directory)?.map(|account| account.quota));
-    Ok(quotas.reduce(|own, user| Quota { bytes: lower(own.bytes, user.bytes), files: lower(own.files, user.files) }))
+    let quotas = QUOTAS
+        .get(view, directory)?
+        .into_iter()
+        .chain(of(view, directory)?.map(|account| account.quota));
+    Ok(quotas.reduce(|own, user| Quota {
+        bytes: lower(own.bytes, user.bytes),
+        files: lower(own.files, user.files),
+    }))
 }
 
 /// Returns the directories that the quota of a user covers.
@@ -46,7 +58,12 @@ pub fn usage(view: &dyn StateReader, user: &str) -> Result<QuotaUsage, StateErro
 /// Returns the directories of the buckets that a user owns.
 pub fn buckets(view: &dyn StateReader, user: &str) -> Result<Vec<InodeId>, StateError> {
     let key = |name: &str| (user.to_owned(), name.to_owned());
-    Ok(OWNED_BUCKETS.range(key("")..key("~")).rows(view, usize::MAX)?.into_iter().map(|(_, id)| id).collect())
+    Ok(OWNED_BUCKETS
+        .range(key("")..key("~"))
+        .rows(view, usize::MAX)?
+        .into_iter()
+        .map(|(_, id)| id)
+        .collect())
 }
 
 /// Rebuilds the list of directories under a user's quota after its record or buckets change.
@@ -96,8 +113,13 @@ pub fn remember_removed(tx: &mut Transaction<'_>, user: &str, bucket: InodeId) {
 
 /// Fails if a user's removed buckets have more in the trash than its quota allows.
 ///
-/// Without this check, each new bucket could add as much trash again. The refusal is [`BucketRefusal::RemovedBucketsFull`].
-pub fn check_removed(view: &dyn StateReader, user: &str, quota: Quota) -> Result<(), MetadataError> {
+/// Without this check, each new bucket could add as much trash again. The refusal is
+/// [`BucketRefusal::RemovedBucketsFull`].
+pub fn check_removed(
+    view: &dyn StateReader,
+    user: &str,
+    quota: Quota,
+) -> Result<(), MetadataError> {
     let mut trash = Amount::default();
     let mut bucket_count = 0;
     for directory in directories(view, user)? {
@@ -106,22 +128,32 @@ pub fn check_removed(view: &dyn StateReader, user: &str, quota: Quota) -> Result
         bucket_count += usize::from(bucket_trash.files > 0);
     }
 
-    let is_full = bucket_count >= REMOVED_BUCKETS_MAX || usage::has_excess_trash(Some(quota), trash);
+    let is_full =
+        bucket_count >= REMOVED_BUCKETS_MAX || usage::has_excess_trash(Some(quota), trash);
     if is_full { Err(BucketRefusal::RemovedBucketsFull.into()) } else { Ok(()) }
 }
 
 /// Returns the size of a removed directory's trash, or zero if it is still in the tree.
 fn removed_trash(view: &dyn StateReader, directory: InodeId) -> Result<Amount, StateError> {
-    Ok(if is_linked(view, directory)? { Amount::default() } else { usage::charges(view, directory)?.trash })
+    Ok(if is_linked(view, directory)? {
+        Amount::default()
+    } else {
+        usage::charges(view, directory)?.trash
+    })
 }
 
 /// Returns false if a directory was removed.
 pub fn is_linked(view: &dyn StateReader, directory: InodeId) -> Result<bool, StateError> {
-    Ok(directory == InodeId::ROOT || inodes::get(view, directory)?.is_some_and(|record| record.links() > 0))
+    Ok(directory == InodeId::ROOT
+        || inodes::get(view, directory)?.is_some_and(|record| record.links() > 0))
 }
 
 /// Records in a directory's marks whether a user quota covers it.
-fn set_mark(tx: &mut Transaction<'_>, directory: InodeId, has_account: bool) -> Result<(), StateError> {
+fn set_mark(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+    has_account: bool,
+) -> Result<(), StateError> {
     // Add an empty charge, so that the directory's trash is compared with its limits again.
     tx.usage.charges.entry(directory).or_default();
 

@@ -1,6 +1,7 @@
 //! Finds the bucket that contains a file, and checks whether the file is sealed.
 //!
-//! In a bucket with versioning, files are *sealed*: they cannot be edited, linked or moved. So each has one name, and keeps it until it is deleted or replaced.
+//! In a bucket with versioning, files are *sealed*: they cannot be edited, linked or moved. So each
+//! has one name, and keeps it until it is deleted or replaced.
 
 use super::mark;
 use crate::id::InodeId;
@@ -15,13 +16,21 @@ pub fn existing(view: &dyn StateReader, directory: InodeId) -> Result<BucketInfo
 }
 
 /// Returns the bucket among these directories, if there is one with versioning.
-pub fn versioned_among(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<Option<BucketInfo>, StateError> {
-    let Some(outermost) = marked.0.iter().rfind(|directory| **directory != InodeId::ROOT) else { return Ok(None) };
+pub fn versioned_among(
+    view: &dyn StateReader,
+    marked: &MarkedDirectories,
+) -> Result<Option<BucketInfo>, StateError> {
+    let Some(outermost) = marked.0.iter().rfind(|directory| **directory != InodeId::ROOT) else {
+        return Ok(None);
+    };
     Ok(BUCKETS.get(view, *outermost)?.filter(|bucket| bucket.versioning != Versioning::Off))
 }
 
 /// Returns the bucket at or above a directory, if that bucket has versioning.
-pub fn versioned_above(tx: &Transaction<'_>, directory: InodeId) -> Result<Option<BucketInfo>, StateError> {
+pub fn versioned_above(
+    tx: &Transaction<'_>,
+    directory: InodeId,
+) -> Result<Option<BucketInfo>, StateError> {
     if tx.counters.versioned_buckets == 0 {
         Ok(None)
     } else {
@@ -31,10 +40,15 @@ pub fn versioned_above(tx: &Transaction<'_>, directory: InodeId) -> Result<Optio
 
 /// Fails with [`BucketRefusal::Sealed`] if a directory is in a bucket with versioning.
 pub fn check_open(tx: &Transaction<'_>, directory: InodeId) -> Result<(), MetadataError> {
-    if versioned_above(tx, directory)?.is_some() { Err(BucketRefusal::Sealed.into()) } else { Ok(()) }
+    if versioned_above(tx, directory)?.is_some() {
+        Err(BucketRefusal::Sealed.into())
+    } else {
+        Ok(())
+    }
 }
 
-/// Fails with [`BucketRefusal::Sealed`] if a file is an older version or a part, or is in a bucket with versioning.
+/// Fails with [`BucketRefusal::Sealed`] if a file is an older version or a part, or is in a bucket
+/// with versioning.
 pub fn check_unsealed(tx: &Transaction<'_>, file: &InodeRecord) -> Result<(), MetadataError> {
     match &file.place {
         InodePlace::Kept(_) => Err(BucketRefusal::Sealed.into()),

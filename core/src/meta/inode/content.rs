@@ -18,9 +18,13 @@ use crate::wire::metadata::{Extent, ExtentList, GroupLocations, ListExtents, Loc
 ///
 /// # Errors
 /// [`Refusal::NotFound`] if the revision cannot be read any more, or never existed.
-pub fn list_extents(view: &dyn StateReader, request: &ListExtents) -> Result<ExtentList, MetadataError> {
+pub fn list_extents(
+    view: &dyn StateReader,
+    request: &ListExtents,
+) -> Result<ExtentList, MetadataError> {
     let revision = version::find(view, None, request.revision)?.ok_or(Refusal::NotFound)?;
-    let span = (request.span.offset..request.span.offset.saturating_add(request.span.length)).into();
+    let span =
+        (request.span.offset..request.span.offset.saturating_add(request.span.length)).into();
     let mut row_budget = usize::MAX;
     let page = extent::page(view, &revision, span, EXTENTS_PAGE_MAX, &mut row_budget)?;
 
@@ -45,7 +49,10 @@ pub fn list_extents(view: &dyn StateReader, request: &ListExtents) -> Result<Ext
 ///
 /// # Errors
 /// [`Refusal::NotFound`] unless a readable version of the file uses the blob.
-pub fn locate(view: &dyn StateReader, request: &LocateGroups) -> Result<Vec<GroupLocations>, MetadataError> {
+pub fn locate(
+    view: &dyn StateReader,
+    request: &LocateGroups,
+) -> Result<Vec<GroupLocations>, MetadataError> {
     let record = BLOBS.get(view, request.blob)?.ok_or(Refusal::NotFound)?;
     let mut users = BlobUsers::among(request.blob, &record, request.inode..=request.inode);
     let grace = RemovalGrace::read(view, query::time(view)?)?;

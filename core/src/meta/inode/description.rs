@@ -4,7 +4,8 @@ use super::inodes;
 use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{
-    DirectoryState, ExtentTotals, InodeBody, InodePlace, InodeRecord, Link, OldVersion, VersionLayout, VersionRecord,
+    DirectoryState, ExtentTotals, InodeBody, InodePlace, InodeRecord, Link, OldVersion,
+    VersionLayout, VersionRecord,
 };
 use crate::meta::state::{INODES, TRASH};
 use crate::meta::table::{StateError, StateReader};
@@ -35,7 +36,11 @@ pub fn whole_name(view: &dyn StateReader, link: &Link) -> Result<FileName, State
 /// Returns an inode's full path, or its last path if it is in the trash.
 ///
 /// An inode without either is named by its number.
-pub fn name_of(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<FileName, StateError> {
+pub fn name_of(
+    view: &dyn StateReader,
+    id: InodeId,
+    record: &InodeRecord,
+) -> Result<FileName, StateError> {
     let name = match &record.place {
         InodePlace::Root | InodePlace::Held(_) | InodePlace::Kept(_) => None,
         InodePlace::Linked { first, .. } => Some(whole_name(view, first)?),
@@ -45,12 +50,24 @@ pub fn name_of(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Res
 }
 
 /// Like [`name_of`], but the name of the root is empty.
-pub fn whole_name_of(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<NameBytes, StateError> {
-    if id == InodeId::ROOT { Ok(NameBytes::default()) } else { Ok((&name_of(view, id, record)?).into()) }
+pub fn whole_name_of(
+    view: &dyn StateReader,
+    id: InodeId,
+    record: &InodeRecord,
+) -> Result<NameBytes, StateError> {
+    if id == InodeId::ROOT {
+        Ok(NameBytes::default())
+    } else {
+        Ok((&name_of(view, id, record)?).into())
+    }
 }
 
 /// Returns the path at which an old version was replaced, or else the path of its file.
-pub fn name_of_old(view: &dyn StateReader, inode: InodeId, old: &OldVersion) -> Result<FileName, StateError> {
+pub fn name_of_old(
+    view: &dyn StateReader,
+    inode: InodeId,
+    old: &OldVersion,
+) -> Result<FileName, StateError> {
     match (TRASH.referred(view, old.trash)?.origin, inodes::get(view, inode)?) {
         (Some(origin), _) => Ok(origin.name),
         (None, Some(record)) => name_of(view, inode, &record),
@@ -90,11 +107,19 @@ pub fn entry(inode: InodeId, name: FileName, record: InodeRecord) -> ListEntry {
 
 /// Like [`entry`] for an inode that must be a file.
 pub fn file(inode: InodeId, name: FileName, record: InodeRecord) -> Result<FileInfo, StateError> {
-    if let ListEntry::File(info) = entry(inode, name, record) { Ok(info) } else { Err(INODES.damaged(inode).into()) }
+    if let ListEntry::File(info) = entry(inode, name, record) {
+        Ok(info)
+    } else {
+        Err(INODES.damaged(inode).into())
+    }
 }
 
 /// Like [`entry`] for an inode that must be a directory.
-pub fn directory(inode: InodeId, name: FileName, record: InodeRecord) -> Result<DirectoryInfo, StateError> {
+pub fn directory(
+    inode: InodeId,
+    name: FileName,
+    record: InodeRecord,
+) -> Result<DirectoryInfo, StateError> {
     if let ListEntry::Directory(info) = entry(inode, name, record) {
         Ok(info)
     } else {

@@ -1,6 +1,9 @@
 //! Reads the extents of a version, as they are now or as they were at an earlier revision.
 //!
-//! A version's extents never overlap, and bytes outside them are zero. A change moves the parts that it overwrites to the table of *displaced* extents, keyed by range and commit. So reading the current revision touches only the extents that it returns. Reading an earlier revision also scans the extents displaced since then, but only in the ranges that it reads.
+//! A version's extents never overlap, and bytes outside them are zero. A change moves the parts
+//! that it overwrites to the table of *displaced* extents, keyed by range and commit. So reading
+//! the current revision touches only the extents that it returns. Reading an earlier revision also
+//! scans the extents displaced since then, but only in the ranges that it reads.
 
 use super::past_view::PastView;
 use super::version::FoundVersion;
@@ -44,7 +47,8 @@ pub fn overlapping(
     while offset < span.end() && extents.len() < limit {
         let row_limit = batch_size.min(limit - extents.len());
         // Extents are keyed by their end offset.
-        let rows = EXTENTS.range((version, offset + 1)..=(version, u64::MAX)).rows(view, row_limit)?;
+        let rows =
+            EXTENTS.range((version, offset + 1)..=(version, u64::MAX)).rows(view, row_limit)?;
         let is_last = rows.len() < row_limit;
 
         for (key @ (_, end), extent) in rows {
@@ -68,7 +72,8 @@ pub fn overlapping(
 
 /// Returns at most `limit` extents that a revision has in `span`.
 ///
-/// The page may be empty although later pages are not. Subtracts the rows that it reads from `row_budget`.
+/// The page may be empty although later pages are not. Subtracts the rows that it reads from
+/// `row_budget`.
 ///
 /// # Errors
 /// [`Refusal::TooLarge`] if the budget runs out.
@@ -89,10 +94,12 @@ pub fn page(
     spend(row_budget, extents.len())?;
     let mut end = extents.get(limit - 1).map_or(span.end(), |last| last.span.end().min(span.end()));
 
-    // For an earlier revision, drop the extents that were added since, and bring back the displaced ones.
+    // For an earlier revision, drop the extents that were added since, and bring back the displaced
+    // ones.
     if let Some(undone) = *undone {
         extents.retain(|extent| extent.commit < undone);
-        let mut displaced_scan = DisplacedScan { view, version: version.created, undone, row_budget };
+        let mut displaced_scan =
+            DisplacedScan { view, version: version.created, undone, row_budget };
         displaced_scan.add_range(SEVERAL_RANGES, (span.offset..end).into(), &mut extents)?;
 
         let initial_count = extents.len();
@@ -110,7 +117,8 @@ pub fn page(
         end = extents.get(limit - 1).map_or(end, |last| last.span.end().min(end));
     }
 
-    let extents = extents.iter().filter_map(|extent| extent.within((span.offset..end).into())).collect();
+    let extents =
+        extents.iter().filter_map(|extent| extent.within((span.offset..end).into())).collect();
     Ok(ExtentPage { extents, end })
 }
 
@@ -150,15 +158,22 @@ struct DisplacedScan<'s> {
 impl DisplacedScan<'_> {
     /// Returns the first of `ranges` that may have displaced extents.
     fn first_range(&mut self, ranges: std::ops::Range<u64>) -> Result<Option<u64>, MetadataError> {
-        let keys = (self.version, ranges.start, self.undone, 0)..(self.version, ranges.end, CommitNumber(0), 0);
+        let keys = (self.version, ranges.start, self.undone, 0)
+            ..(self.version, ranges.end, CommitNumber(0), 0);
         let first = DISPLACED.range(keys).keys(self.view, 1)?;
         spend(self.row_budget, first.len())?;
         Ok(first.first().map(|(_, range, ..)| *range))
     }
 
     /// Appends one range's displaced extents to `extents`, trimmed to `span`.
-    fn add_range(&mut self, range: u64, span: FileSpan, extents: &mut Vec<ExtentRecord>) -> Result<(), MetadataError> {
-        let keys = (self.version, range, self.undone, 0)..=(self.version, range, CommitNumber(u64::MAX), u64::MAX);
+    fn add_range(
+        &mut self,
+        range: u64,
+        span: FileSpan,
+        extents: &mut Vec<ExtentRecord>,
+    ) -> Result<(), MetadataError> {
+        let keys = (self.version, range, self.undone, 0)
+            ..=(self.version, range, CommitNumber(u64::MAX), u64::MAX);
         let mut rows = DISPLACED.range(keys).scan();
         while let Some((_, extent)) = rows.next(self.view)? {
             spend(self.row_budget, 1)?;

@@ -8,12 +8,15 @@ use super::past::VersionWriter;
 use super::{extent, trash};
 use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber};
-use crate::limit::{COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED, RANGE_EXTENTS_MAX};
+use crate::limit::{
+    COMMIT_EXTENTS_MAX, CROWDED_REPORT_EXTENTS, RANGE_BYTES, RANGE_EXTENTS_CROWDED,
+    RANGE_EXTENTS_MAX,
+};
 use crate::meta::blob::uses;
 use crate::meta::cluster::allotment;
 use crate::meta::record::{
-    BlobShare, ChangeId, ChangeRecord, ExtentRecord, ExtentTotals, MarkedDirectories, Resource, Retention, TrashItem,
-    TrashRecord, VersionId, VersionLayout, VersionRecord,
+    BlobShare, ChangeId, ChangeRecord, ExtentRecord, ExtentTotals, MarkedDirectories, Resource,
+    Retention, TrashItem, TrashRecord, VersionId, VersionLayout, VersionRecord,
 };
 use crate::meta::state::{BLOBS, CHANGES, DISPLACED, RANGES, SHARES, Transaction};
 use crate::meta::table::MetadataError;
@@ -90,7 +93,11 @@ impl ExtentEditor {
         if let Some(only_extent) = extent::whole(version) {
             rows.set_extent(tx, version.size, Some(&only_extent))?;
             tx.put(RANGES, (id.created, version.size.saturating_sub(1) / RANGE_BYTES), &1);
-            rows.set_share(tx, only_extent.blob, Some(BlobShare { current: version.size, displaced: 0 }))?;
+            rows.set_share(
+                tx,
+                only_extent.blob,
+                Some(BlobShare { current: version.size, displaced: 0 }),
+            )?;
         }
 
         Ok(ExtentEditor {
@@ -104,9 +111,11 @@ impl ExtentEditor {
 
     /// Punches a hole at `span`. Readers of earlier revisions can still read the old bytes.
     pub fn cut(&mut self, tx: &mut Transaction<'_>, span: FileSpan) -> Result<(), MetadataError> {
-        let old_extents = extent::overlapping(&tx.state, self.version.created, span, self.row_budget + 1)?;
+        let old_extents =
+            extent::overlapping(&tx.state, self.version.created, span, self.row_budget + 1)?;
 
-        // Remember the densest span for a refusal. Cap it, so that the client can remove its extents with one commit.
+        // Remember the densest span for a refusal. Cap it, so that the client can remove its
+        // extents with one commit.
         let capped_extents = &old_extents[..old_extents.len().min(COMMIT_EXTENTS_MAX)];
         if capped_extents.len() > self.densest_count
             && let Some(last) = capped_extents.last()
@@ -138,14 +147,22 @@ impl ExtentEditor {
     }
 
     /// Adds an extent. The version must have a hole there.
-    pub fn insert(&mut self, tx: &mut Transaction<'_>, extent: ExtentRecord) -> Result<(), MetadataError> {
+    pub fn insert(
+        &mut self,
+        tx: &mut Transaction<'_>,
+        extent: ExtentRecord,
+    ) -> Result<(), MetadataError> {
         self.count(&extent, 1);
         Ok(self.rows.set_extent(tx, extent.span.end(), Some(&extent))?)
     }
 
     /// Records an extent as displaced, which keeps its blob until this change expires.
     pub fn displace(&mut self, tx: &mut Transaction<'_>, extent: ExtentRecord) {
-        tx.put(DISPLACED, (self.version.created, extent.displaced_in(), self.commit, extent.span.offset), &extent);
+        tx.put(
+            DISPLACED,
+            (self.version.created, extent.displaced_in(), self.commit, extent.span.offset),
+            &extent,
+        );
         self.displaced_in.insert(extent.displaced_in());
         let share = self.shares.entry(extent.blob).or_default();
         share.displaced = share.displaced.wrapping_add(extent.span.length);
@@ -162,7 +179,11 @@ impl ExtentEditor {
     }
 
     /// Writes the remaining rows, and raises the version's new blobs to at least `redundancy`.
-    pub fn finish(mut self, tx: &mut Transaction<'_>, redundancy: Redundancy) -> Result<EditedLayout, MetadataError> {
+    pub fn finish(
+        mut self,
+        tx: &mut Transaction<'_>,
+        redundancy: Redundancy,
+    ) -> Result<EditedLayout, MetadataError> {
         let crowded = self.write_counts(tx)?;
         let unused_bytes = self.write_shares(tx, redundancy)?;
 
@@ -174,7 +195,11 @@ impl ExtentEditor {
             let ranges = self.displaced_in.into_iter().collect();
             let user = tx.request.user.clone();
             allotment::add(tx, &user, Resource::DisplacedBytes, unused_bytes.cast_signed())?;
-            tx.put(CHANGES, id, &ChangeRecord { version: self.version.created, ranges, trash, user, unused_bytes });
+            tx.put(
+                CHANGES,
+                id,
+                &ChangeRecord { version: self.version.created, ranges, trash, user, unused_bytes },
+            );
         }
 
         let excess = self.totals.stored_bytes.saturating_sub(self.totals.data_bytes);
@@ -207,7 +232,8 @@ impl ExtentEditor {
             }
 
             // Report a crowded range only once for every `CROWDED_REPORT_EXTENTS` new extents.
-            let passes_report_step = before / CROWDED_REPORT_EXTENTS < after / CROWDED_REPORT_EXTENTS;
+            let passes_report_step =
+                before / CROWDED_REPORT_EXTENTS < after / CROWDED_REPORT_EXTENTS;
             if after >= RANGE_EXTENTS_CROWDED && passes_report_step {
                 crowded.push(span_of(range));
             }
@@ -219,7 +245,11 @@ impl ExtentEditor {
     /// Writes how many bytes of each changed blob the version uses.
     ///
     /// Returns the size in bytes of the blobs that only earlier revisions need from now on.
-    fn write_shares(&mut self, tx: &mut Transaction<'_>, redundancy: Redundancy) -> Result<u64, MetadataError> {
+    fn write_shares(
+        &mut self,
+        tx: &mut Transaction<'_>,
+        redundancy: Redundancy,
+    ) -> Result<u64, MetadataError> {
         let mut new_blobs = BTreeSet::new();
         let mut shares = Vec::new();
         let mut unused_bytes = 0_u64;
@@ -232,23 +262,30 @@ impl ExtentEditor {
             }
 
             let old_share = stored_share.unwrap_or_default();
-            let current = old_share.current.checked_add_signed(change.current).ok_or_else(|| SHARES.damaged(key))?;
-            // This sum can overflow: copying a huge range can displace the same bytes again and again.
-            let displaced = old_share.displaced.checked_add(change.displaced).ok_or(Refusal::TooLarge)?;
+            let current = old_share
+                .current
+                .checked_add_signed(change.current)
+                .ok_or_else(|| SHARES.damaged(key))?;
+            // This sum can overflow: copying a huge range can displace the same bytes again and
+            // again.
+            let displaced =
+                old_share.displaced.checked_add(change.displaced).ok_or(Refusal::TooLarge)?;
             shares.push((blob, BlobShare { current, displaced }));
 
             // A blob counts with its full size for as long as the version uses any of it.
             if old_share.current == 0 || current == 0 {
-                let length = BLOBS.referred(&tx.state, blob)?.length().ok_or_else(|| BLOBS.damaged(blob))?;
+                let length =
+                    BLOBS.referred(&tx.state, blob)?.length().ok_or_else(|| BLOBS.damaged(blob))?;
                 let stored_size = |share| if share == 0 { 0 } else { length };
-                let other_bytes = self.totals.stored_bytes.wrapping_sub(stored_size(old_share.current));
+                let other_bytes =
+                    self.totals.stored_bytes.wrapping_sub(stored_size(old_share.current));
                 self.totals.stored_bytes = other_bytes.wrapping_add(stored_size(current));
                 unused_bytes = unused_bytes.saturating_add(length - stored_size(current));
             }
         }
 
-        // Record the uses before writing the shares. A share that returns to its former value removes its past row, which may be the
-        // only thing that keeps the blob.
+        // Record the uses before writing the shares. A share that returns to its former value
+        // removes its past row, which may be the only thing that keeps the blob.
         uses::add(tx, new_blobs, self.version, redundancy)?;
         for (blob, share) in shares {
             self.rows.set_share(tx, blob, Some(share))?;

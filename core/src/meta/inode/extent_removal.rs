@@ -1,6 +1,7 @@
 //! Removes the rows of expired versions and changes, and frees blobs that nothing else uses.
 //!
-//! A file can have any number of extents. So each function removes at most `row_budget` rows, and subtracts them from the budget. It returns false if a later log entry has to call it again.
+//! A file can have any number of extents. So each function removes at most `row_budget` rows, and
+//! subtracts them from the budget. It returns false if a later log entry has to call it again.
 
 use super::need;
 use super::past::VersionWriter;
@@ -10,7 +11,9 @@ use crate::limit::REPLICATED_GROUPS_MAX;
 use crate::meta::blob::uses;
 use crate::meta::cluster::allotment;
 use crate::meta::record::{BlobShare, ChangeId, Resource, VersionId, VersionLayout, VersionRecord};
-use crate::meta::state::{CHANGES, DISPLACED, EXTENTS, GIVEN_UP, RANGES, SHARES, Transaction, VERSION_PARTS};
+use crate::meta::state::{
+    CHANGES, DISPLACED, EXTENTS, GIVEN_UP, RANGES, SHARES, Transaction, VERSION_PARTS,
+};
 use crate::meta::table::{Key, MetadataError, Record, StateError, Table};
 use std::ops::RangeInclusive;
 
@@ -25,7 +28,8 @@ pub fn remove_version(
         tx.delete(GIVEN_UP, id.created);
     }
 
-    // Delete the rows that list the object's parts. An edit clears the object record but leaves these rows, so any edited version may have some.
+    // Delete the rows that list the object's parts. An edit clears the object record but leaves
+    // these rows, so any edited version may have some.
     let was_edited = version.commit != version.created;
     let is_multipart = version.object.as_ref().is_some_and(|object| object.upload.is_some());
     if was_edited || is_multipart {
@@ -36,14 +40,21 @@ pub fn remove_version(
     }
 
     match version.layout {
-        VersionLayout::Whole(blob) => return release(tx, vec![blob], id, row_budget).map(|()| true),
+        VersionLayout::Whole(blob) => {
+            return release(tx, vec![blob], id, row_budget).map(|()| true);
+        }
         VersionLayout::Extents(totals) if totals.count == 0 && !was_edited => return Ok(true),
         VersionLayout::Extents(_) => {}
     }
 
     let created = id.created;
     let last = u64::MAX;
-    take(tx, DISPLACED, (created, 0, CommitNumber(0), 0)..=(created, last, CommitNumber(last), last), row_budget)?;
+    take(
+        tx,
+        DISPLACED,
+        (created, 0, CommitNumber(0), 0)..=(created, last, CommitNumber(last), last),
+        row_budget,
+    )?;
 
     let rows = VersionWriter::of(tx, id)?;
     for (_, end) in first_keys(tx, EXTENTS, (created, 0)..=(created, last), row_budget)? {
@@ -51,7 +62,8 @@ pub fn remove_version(
     }
     take(tx, RANGES, (created, 0)..=(created, last), row_budget)?;
 
-    let shares = first_keys(tx, SHARES, (created, BlobNumber(0))..=(created, BlobNumber(last)), row_budget)?;
+    let shares =
+        first_keys(tx, SHARES, (created, BlobNumber(0))..=(created, BlobNumber(last)), row_budget)?;
     for (_, blob) in &shares {
         rows.set_share(tx, *blob, None)?;
     }
@@ -62,8 +74,13 @@ pub fn remove_version(
 
 /// Removes the extents that a change has displaced, and then the change's record.
 ///
-/// If the version was removed first, the extents are already gone. Returns false if rows may remain.
-pub fn remove_change(tx: &mut Transaction<'_>, id: ChangeId, row_budget: &mut usize) -> Result<bool, MetadataError> {
+/// If the version was removed first, the extents are already gone. Returns false if rows may
+/// remain.
+pub fn remove_change(
+    tx: &mut Transaction<'_>,
+    id: ChangeId,
+    row_budget: &mut usize,
+) -> Result<bool, MetadataError> {
     let mut change = CHANGES.referred(&tx.state, id)?;
     let created = change.version;
     let commit = id.commit.0;
@@ -74,9 +91,13 @@ pub fn remove_change(tx: &mut Transaction<'_>, id: ChangeId, row_budget: &mut us
         for (_, extent) in take(tx, DISPLACED, keys, row_budget)? {
             let key = (created, extent.blob);
             let mut share = SHARES.referred(&tx.state, key)?;
-            share.displaced = share.displaced.checked_sub(extent.span.length).ok_or_else(|| SHARES.damaged(key))?;
+            share.displaced = share
+                .displaced
+                .checked_sub(extent.span.length)
+                .ok_or_else(|| SHARES.damaged(key))?;
 
-            // Write the share directly, without a past row: snapshots do not see its displaced part.
+            // Write the share directly, without a past row: snapshots do not see its displaced
+            // part.
             if share == BlobShare::default() {
                 tx.delete(SHARES, key);
                 unused_blobs.push(extent.blob);
@@ -100,7 +121,8 @@ pub fn remove_change(tx: &mut Transaction<'_>, id: ChangeId, row_budget: &mut us
 
 /// Records that a version no longer uses these blobs.
 ///
-/// Each blob is freed, or lowered to the replication that its other users ask for. Every lowered group costs one row of `row_budget`.
+/// Each blob is freed, or lowered to the replication that its other users ask for. Every lowered
+/// group costs one row of `row_budget`.
 fn release(
     tx: &mut Transaction<'_>,
     blobs: Vec<BlobNumber>,

@@ -10,8 +10,8 @@ use crate::meta::record::InodeRecord;
 use crate::meta::state::{Transaction, USERS};
 use crate::meta::table::StateError;
 use crate::model::{
-    ACCESS_ACL, Acl, AttributeChange, DEFAULT_ACL, ExtendedAttributes, ExtendedChange, FileAttributes, FileMode,
-    FileOwner, FileType, depends_on_bytes,
+    ACCESS_ACL, Acl, AttributeChange, DEFAULT_ACL, ExtendedAttributes, ExtendedChange,
+    FileAttributes, FileMode, FileOwner, FileType, depends_on_bytes,
 };
 use crate::refusal::Refusal;
 
@@ -58,14 +58,20 @@ impl Facts {
     ) -> Result<Facts, StateError> {
         let stated_attributes = self.attributes;
         let replaced = replaced.filter(|old| old.attributes.file_type == self.attributes.file_type);
-        self.attributes = replaced.map_or(stated_attributes, |old| take_over(stated_attributes, old.attributes));
+        self.attributes =
+            replaced.map_or(stated_attributes, |old| take_over(stated_attributes, old.attributes));
         if !tx.has(Behaviour::CommonFacts) {
             return Ok(self);
         }
 
-        // Apply the stated mode to an ACL. Skip a mode that only repeats the ACL's own, because applying it would narrow the ACL.
+        // Apply the stated mode to an ACL. Skip a mode that only repeats the ACL's own, because
+        // applying it would narrow the ACL.
         let apply_mode = |acl: Acl| match stated_attributes.mode {
-            Some(mode) if u32::from(mode) & PERMISSION_BITS != u32::from(acl.safe_permissions()) => acl.with_mode(mode),
+            Some(mode)
+                if u32::from(mode) & PERMISSION_BITS != u32::from(acl.safe_permissions()) =>
+            {
+                acl.with_mode(mode)
+            }
             _ => acl,
         };
         let inherited_acl = match replaced {
@@ -75,7 +81,8 @@ impl Facts {
         let own_acl = Acl::stored(&self.extended, ACCESS_ACL).map(apply_mode);
 
         // A copy inherits an ACL only from a file that it replaces, and only if it states no mode.
-        let may_inherit = origin != Origin::Copy || (stated_attributes.mode.is_none() && replaced.is_some());
+        let may_inherit =
+            origin != Origin::Copy || (stated_attributes.mode.is_none() && replaced.is_some());
         let acl = if may_inherit { own_acl.or(inherited_acl) } else { own_acl };
         if let Some(acl) = acl {
             acl.assign(&mut self.attributes, &mut self.extended);
@@ -95,7 +102,8 @@ impl Facts {
         let FileAttributes { mode: stated_mode, file_type, .. } = self.attributes;
         let is_directory = origin == Origin::Directory;
         let parent_mode = parent.attributes.mode.map(u32::from);
-        let inherited_bits = if is_directory { INHERITED_DIRECTORY_BITS } else { INHERITED_FILE_BITS };
+        let inherited_bits =
+            if is_directory { INHERITED_DIRECTORY_BITS } else { INHERITED_FILE_BITS };
 
         let mut mode = stated_mode;
         if mode.is_none() && origin != Origin::Copy {
@@ -103,17 +111,21 @@ impl Facts {
         }
 
         if self.attributes.owner.is_none() {
-            let caller = USERS.get(&tx.state, tx.request.user.clone())?.and_then(|user| user.settings.owner);
+            let caller =
+                USERS.get(&tx.state, tx.request.user.clone())?.and_then(|user| user.settings.owner);
             // A set-group-ID directory passes its group on to new entries.
             let passes_group = parent_mode.is_some_and(|mode| mode & SET_GROUP_ID != 0);
-            let group = if passes_group { parent.attributes.owner.map(|owner| owner.group) } else { None };
+            let group =
+                if passes_group { parent.attributes.owner.map(|owner| owner.group) } else { None };
             let owner = caller.or(parent.attributes.owner);
-            self.attributes.owner = owner.map(|owner| FileOwner { group: group.unwrap_or(owner.group), ..owner });
+            self.attributes.owner =
+                owner.map(|owner| FileOwner { group: group.unwrap_or(owner.group), ..owner });
 
             if is_directory && passes_group {
                 mode = mode.map(|mode| (u32::from(mode) | SET_GROUP_ID).into());
             } else if !is_directory && self.attributes.owner != caller {
-                // Clear the set-ID bits, or the program would run with the rights of an owner who has not stored it.
+                // Clear the set-ID bits, or the program would run with the rights of an owner who
+                // has not stored it.
                 mode = mode.map(FileMode::without_set_id);
             }
         }
@@ -140,7 +152,8 @@ impl Facts {
 fn take_over(new: FileAttributes, old: FileAttributes) -> FileAttributes {
     // Clear the set-ID bits, as a write does, if the mode or the owner comes from the old file.
     let lends_rights = new.mode.is_none() || new.owner.is_none() && old.owner.is_some();
-    let mode = new.mode.or(old.mode).map(|mode| if lends_rights { mode.without_set_id() } else { mode });
+    let mode =
+        new.mode.or(old.mode).map(|mode| if lends_rights { mode.without_set_id() } else { mode });
     FileAttributes { mode, owner: new.owner.or(old.owner), ..new }
 }
 
@@ -157,7 +170,11 @@ pub fn change(tx: &Transaction<'_>, record: &mut InodeRecord, change: AttributeC
 }
 
 /// Sets or removes one extended attribute. A new access ACL also updates the mode.
-pub fn change_extended(tx: &Transaction<'_>, record: &mut InodeRecord, change: &ExtendedChange) -> Result<(), Refusal> {
+pub fn change_extended(
+    tx: &Transaction<'_>,
+    record: &mut InodeRecord,
+    change: &ExtendedChange,
+) -> Result<(), Refusal> {
     if !tx.has(Behaviour::CommonFacts) {
         record.extended.change(change);
     } else if change.name == DEFAULT_ACL && change.value.is_some() && record.directory().is_none() {
@@ -177,6 +194,10 @@ pub fn drop_outdated(tx: &Transaction<'_>, extended: &mut ExtendedAttributes) {
 
 /// Fails with [`Refusal::TooLarge`] if the extended attributes exceed the size limit.
 pub fn check_size(tx: &Transaction<'_>, extended: &ExtendedAttributes) -> Result<(), Refusal> {
-    let max = if tx.has(Behaviour::CommonFacts) { LARGE_ATTRIBUTES_BYTES_MAX } else { EXTENDED_ATTRIBUTES_BYTES_MAX };
+    let max = if tx.has(Behaviour::CommonFacts) {
+        LARGE_ATTRIBUTES_BYTES_MAX
+    } else {
+        EXTENDED_ATTRIBUTES_BYTES_MAX
+    };
     if extended.bytes() <= max { Ok(()) } else { Err(Refusal::TooLarge) }
 }

@@ -1,6 +1,7 @@
 //! Refuses changes below a mirror's read-only root, except by its own round. See ADR 0064.
 //!
-//! [`past`] sees every write of an entry or an inode, and notes the affected roots in the transaction. These roots are checked after the command, so no command can forget the check.
+//! [`past`] sees every write of an entry or an inode, and notes the affected roots in the
+//! transaction. These roots are checked after the command, so no command can forget the check.
 
 use super::{past, quota, usage};
 use crate::id::InodeId;
@@ -12,15 +13,21 @@ use crate::model::{Mirror, MirrorRefusal, MirrorRole, QuotaKind, TargetRole};
 
 /// Returns true if a write of an inode changes anything that a mirror copies.
 ///
-/// A merge does not count. Neither do marks and redundancy, although setting them also sets a directory's `is_kept`. When an inode is created or deleted, the write of its entry counts instead.
+/// A merge does not count. Neither do marks and redundancy, although setting them also sets a
+/// directory's `is_kept`. When an inode is created or deleted, the write of its entry counts
+/// instead.
 pub fn is_change(old: Option<&InodeRecord>, new: Option<&InodeRecord>) -> bool {
     let (Some(old), Some(new)) = (old, new) else { return false };
-    let content = |record: &InodeRecord| record.version().map(|version| (version.commit, version.size));
+    let content =
+        |record: &InodeRecord| record.version().map(|version| (version.commit, version.size));
     let changes_is_kept = old.directory().zip(new.directory()).is_some_and(|(old, new)| {
         old.is_kept != new.is_kept && old.marks == new.marks && old.redundancy == new.redundancy
     });
 
-    changes_is_kept || old.attributes != new.attributes || old.extended != new.extended || content(old) != content(new)
+    changes_is_kept
+        || old.attributes != new.attributes
+        || old.extended != new.extended
+        || content(old) != content(new)
 }
 
 /// Runs after each command: checks that the changed roots are writable, and checks the quotas.
@@ -66,11 +73,15 @@ fn note_overdrawn(tx: &mut Transaction<'_>, root: InodeId) -> Result<(), Metadat
 
         // Only a restore may use more than twice the quota.
         let mut record = ROOTS.referred(&tx.state, root)?;
-        if !record.target().is_some_and(TargetRole::is_restoring) && !quota::is_within_twice(&tx.state, directory)? {
+        if !record.target().is_some_and(TargetRole::is_restoring)
+            && !quota::is_within_twice(&tx.state, directory)?
+        {
             return Err(refusal.into());
         }
 
-        let Some(Mirror { role: MirrorRole::Target(TargetRole { round: Some(round), .. }), .. }) = &mut record.mirror
+        let Some(Mirror {
+            role: MirrorRole::Target(TargetRole { round: Some(round), .. }), ..
+        }) = &mut record.mirror
         else {
             return Err(refusal.into());
         };
@@ -91,7 +102,10 @@ fn is_own(tx: &Transaction<'_>, mirror: &Mirror) -> bool {
 }
 
 /// Returns the mirror sources and targets at or above a directory, the nearest first.
-pub fn mirrors_above(view: &dyn StateReader, directory: InodeId) -> Result<Vec<(InodeId, Mirror)>, StateError> {
+pub fn mirrors_above(
+    view: &dyn StateReader,
+    directory: InodeId,
+) -> Result<Vec<(InodeId, Mirror)>, StateError> {
     let mut mirrors = Vec::new();
     if COUNTERS.get(view, ())?.is_some_and(|counters| *counters.mirrors > 0) {
         for root in past::find_roots(view, directory)? {
@@ -102,7 +116,10 @@ pub fn mirrors_above(view: &dyn StateReader, directory: InodeId) -> Result<Vec<(
 }
 
 /// Returns true if one of these directories is a read-only root.
-pub fn has_read_only(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<bool, StateError> {
+pub fn has_read_only(
+    view: &dyn StateReader,
+    marked: &MarkedDirectories,
+) -> Result<bool, StateError> {
     for directory in &marked.0 {
         let mirror = ROOTS.get(view, *directory)?.and_then(|root| root.mirror);
         if mirror.is_some_and(|mirror| mirror.check_writable().is_err()) {
@@ -115,12 +132,17 @@ pub fn has_read_only(view: &dyn StateReader, marked: &MarkedDirectories) -> Resu
 /// Returns true if the request is from a mirror round whose target contains both directories.
 ///
 /// Such a request may move and link files across marked directories.
-pub fn is_round_in(tx: &Transaction<'_>, first: InodeId, second: InodeId) -> Result<bool, StateError> {
+pub fn is_round_in(
+    tx: &Transaction<'_>,
+    first: InodeId,
+    second: InodeId,
+) -> Result<bool, StateError> {
     if tx.request.session.is_none() {
         return Ok(false);
     }
 
-    let own_mirror = mirrors_above(&tx.state, first)?.into_iter().find(|(_, mirror)| is_own(tx, mirror));
+    let own_mirror =
+        mirrors_above(&tx.state, first)?.into_iter().find(|(_, mirror)| is_own(tx, mirror));
     let Some((root, _)) = own_mirror else { return Ok(false) };
     Ok(past::find_roots(&tx.state, second)?.contains(&root))
 }

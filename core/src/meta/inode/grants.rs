@@ -16,13 +16,19 @@ pub fn on(view: &dyn StateReader, directory: InodeId) -> Result<DirectoryGrants,
 }
 
 /// Scans the grants to a user or group by directory. Some directories may be in the trash.
-pub fn of(principal: &Principal, after: Option<InodeId>) -> RowScan<(Principal, InodeId), IndexedGrant> {
+pub fn of(
+    principal: &Principal,
+    after: Option<InodeId>,
+) -> RowScan<(Principal, InodeId), IndexedGrant> {
     let key = |directory| (principal.clone(), directory);
     GRANTED_TO.range(key(InodeId(0))..=key(InodeId(u64::MAX))).after_key(after.map(key)).scan()
 }
 
 /// Like [`of`], but ordered by the grant's author. Grants from administrators come first.
-pub fn by_author(principal: &Principal, after: Option<String>) -> RowScan<(Principal, String, InodeId), Rights> {
+pub fn by_author(
+    principal: &Principal,
+    after: Option<String>,
+) -> RowScan<(Principal, String, InodeId), Rights> {
     let last_of = |author| (principal.clone(), author, InodeId(u64::MAX));
     let first = (principal.clone(), String::new(), InodeId(0));
     GRANTED_BY.range(first..=last_of(char::MAX.to_string())).after_key(after.map(last_of)).scan()
@@ -91,7 +97,8 @@ fn record_change(
         return Ok(());
     }
 
-    let entry = Revoked::Rights { directory, principal: principal.clone(), rights: withdrawn_rights, time };
+    let entry =
+        Revoked::Rights { directory, principal: principal.clone(), rights: withdrawn_rights, time };
     revocation::remember_deleted(tx, &entry)
 }
 
@@ -109,7 +116,11 @@ pub fn record_maker(
 }
 
 /// Returns each right's key in `ORIGINS`.
-fn origin_ids(directory: InodeId, principal: &Principal, rights: Rights) -> impl Iterator<Item = CredentialId> {
+fn origin_ids(
+    directory: InodeId,
+    principal: &Principal,
+    rights: Rights,
+) -> impl Iterator<Item = CredentialId> {
     rights.iter().map(move |right| CredentialId::Grant(directory, principal.clone(), right.into()))
 }
 
@@ -146,7 +157,11 @@ pub fn delete_all(tx: &mut Transaction<'_>, directory: InodeId) -> Result<(), St
     Ok(())
 }
 
-fn remove_from_indexes(tx: &mut Transaction<'_>, directory: InodeId, principal: Principal) -> Result<(), StateError> {
+fn remove_from_indexes(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+    principal: Principal,
+) -> Result<(), StateError> {
     let author = GRANTED_TO.referred(&tx.state, (principal.clone(), directory))?.author;
     tx.delete(GRANTED_BY, (principal.clone(), author, directory));
     tx.delete(GRANTED_TO, (principal, directory));

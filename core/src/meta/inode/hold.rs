@@ -4,7 +4,9 @@ use super::trash::{self, RemovalGrace};
 use super::{inodes, mark};
 use crate::id::{InodeId, SessionId};
 use crate::limit::PURGE_DELAY_MS;
-use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Retention, TrashItem, TrashKey, TrashRecord};
+use crate::meta::record::{
+    EntryTarget, InodePlace, InodeRecord, Retention, TrashItem, TrashKey, TrashRecord,
+};
 use crate::meta::state::{CLAIMED_BY, CLAIMS, INODES, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::time::ClusterTime;
@@ -31,8 +33,13 @@ pub fn is_gone(
 
 /// Removes a session's claim on a file.
 ///
-/// A nameless file then stays for at least [`PURGE_DELAY_MS`], so that a mount whose session has ended can claim it again.
-pub fn release(tx: &mut Transaction<'_>, session: SessionId, inode: InodeId) -> Result<(), StateError> {
+/// A nameless file then stays for at least [`PURGE_DELAY_MS`], so that a mount whose session has
+/// ended can claim it again.
+pub fn release(
+    tx: &mut Transaction<'_>,
+    session: SessionId,
+    inode: InodeId,
+) -> Result<(), StateError> {
     let mut claims = CLAIMS.referred(&tx.state, inode)?;
     claims.0.remove(&session);
     tx.delete(CLAIMED_BY, (session, inode));
@@ -42,20 +49,26 @@ pub fn release(tx: &mut Transaction<'_>, session: SessionId, inode: InodeId) -> 
     }
     tx.delete(CLAIMS, inode);
 
-    // That was the last claim. Give a nameless file a new trash item if it has none, or if its item expires too soon.
-    let Some(file) = INODES.get(&tx.state, inode)?.filter(|file| file.version().is_some()) else { return Ok(()) };
+    // That was the last claim. Give a nameless file a new trash item if it has none, or if its item
+    // expires too soon.
+    let Some(file) = INODES.get(&tx.state, inode)?.filter(|file| file.version().is_some()) else {
+        return Ok(());
+    };
     let needs_item = match file.place {
         InodePlace::Held(_) => true,
         InodePlace::Trash(TrashKey { retention: Retention::Expired, .. }) => false,
         InodePlace::Trash(key) => {
-            RemovalGrace::read(&tx.state, tx.counters.time)?.left(key) < Duration::from_millis(PURGE_DELAY_MS)
+            RemovalGrace::read(&tx.state, tx.counters.time)?.left(key)
+                < Duration::from_millis(PURGE_DELAY_MS)
         }
         InodePlace::Root | InodePlace::Linked { .. } | InodePlace::Kept(_) => false,
     };
 
     if needs_item {
-        let item =
-            TrashRecord::new(TrashItem::Entry(EntryTarget::File(inode)), mark::of_inode(&tx.state, inode, &file)?);
+        let item = TrashRecord::new(
+            TrashItem::Entry(EntryTarget::File(inode)),
+            mark::of_inode(&tx.state, inode, &file)?,
+        );
         let place = InodePlace::Trash(trash::add(tx, Retention::Purged, &item));
         inodes::put(tx, inode, &InodeRecord { place, ..file })?;
     }

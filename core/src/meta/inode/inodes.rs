@@ -13,7 +13,12 @@ use crate::time::{ClusterTime, FileTime};
 pub fn get(view: &dyn StateReader, id: InodeId) -> Result<Option<InodeRecord>, StateError> {
     let record = INODES.get(view, id)?;
     if record.is_none() && id == InodeId::ROOT {
-        return Ok(Some(new_directory(InodePlace::Root, FileTime::default().into(), FileTime::default(), true)));
+        return Ok(Some(new_directory(
+            InodePlace::Root,
+            FileTime::default().into(),
+            FileTime::default(),
+            true,
+        )));
     }
     Ok(record)
 }
@@ -24,7 +29,10 @@ pub fn referred(view: &dyn StateReader, id: InodeId) -> Result<InodeRecord, Stat
 }
 
 /// Returns a directory that another record refers to.
-pub fn referred_directory(view: &dyn StateReader, id: InodeId) -> Result<(InodeRecord, DirectoryState), StateError> {
+pub fn referred_directory(
+    view: &dyn StateReader,
+    id: InodeId,
+) -> Result<(InodeRecord, DirectoryState), StateError> {
     let record = referred(view, id)?;
     let state = record.directory().ok_or_else(|| INODES.damaged(id))?;
     Ok((record, state))
@@ -33,7 +41,10 @@ pub fn referred_directory(view: &dyn StateReader, id: InodeId) -> Result<(InodeR
 /// Returns the directory `id`, even from the trash, or the root if there is no such directory.
 ///
 /// A new nameless file belongs to the returned directory.
-pub fn directory_or_root(view: &dyn StateReader, id: InodeId) -> Result<(InodeId, InodeRecord), StateError> {
+pub fn directory_or_root(
+    view: &dyn StateReader,
+    id: InodeId,
+) -> Result<(InodeId, InodeRecord), StateError> {
     match get(view, id)?.filter(|record| record.directory().is_some()) {
         Some(record) => Ok((id, record)),
         None => Ok((InodeId::ROOT, referred(view, InodeId::ROOT)?)),
@@ -42,7 +53,8 @@ pub fn directory_or_root(view: &dyn StateReader, id: InodeId) -> Result<(InodeId
 
 /// Returns an inode if requests can still use it.
 ///
-/// In the trash, only files are usable, and only while they are unexpired or held. `now` is the cluster time while a log entry is applied, and `None` otherwise.
+/// In the trash, only files are usable, and only while they are unexpired or held. `now` is the
+/// cluster time while a log entry is applied, and `None` otherwise.
 pub fn usable(
     view: &dyn StateReader,
     now: Option<ClusterTime>,
@@ -56,7 +68,12 @@ pub fn usable(
 }
 
 /// Returns the record of an empty directory that is created at the time `now`.
-pub fn new_directory(place: InodePlace, attributes: FileAttributes, now: FileTime, is_kept: bool) -> InodeRecord {
+pub fn new_directory(
+    place: InodePlace,
+    attributes: FileAttributes,
+    now: FileTime,
+    is_kept: bool,
+) -> InodeRecord {
     InodeRecord {
         attributes: FileAttributes { file_type: FileType::Regular, ..attributes },
         changed: now,
@@ -71,7 +88,9 @@ pub fn new_directory(place: InodePlace, attributes: FileAttributes, now: FileTim
 ///
 /// For S3, that counts as a change of the object, or of all objects below a directory.
 pub fn stamp_name(tx: &Transaction<'_>, record: &mut InodeRecord) {
-    *record.named = tx.has(Behaviour::CommonFacts).then_some(NameTime { since: tx.counters.time, at: tx.request.time });
+    *record.named = tx
+        .has(Behaviour::CommonFacts)
+        .then_some(NameTime { since: tx.counters.time, at: tx.request.time });
     record.touch(tx.request.time);
 }
 
@@ -94,7 +113,11 @@ pub fn delete(tx: &mut Transaction<'_>, id: InodeId) -> Result<(), StateError> {
 }
 
 /// Updates the totals before an inode changes to `new`, and saves the old record for snapshots.
-fn recount(tx: &mut Transaction<'_>, id: InodeId, new: Option<&InodeRecord>) -> Result<(), StateError> {
+fn recount(
+    tx: &mut Transaction<'_>,
+    id: InodeId,
+    new: Option<&InodeRecord>,
+) -> Result<(), StateError> {
     let old = INODES.get(&tx.state, id)?;
     past::save_inode(tx, id, old.as_ref(), new)?;
 

@@ -1,6 +1,7 @@
 //! Maps each older S3 version and each part to its bucket and key, to trace blobs to objects.
 //!
-//! Format level 1 has no such index. After an upgrade, [`catch_up`] adds the missing rows, one page per log entry.
+//! Format level 1 has no such index. After an upgrade, [`catch_up`] adds the missing rows, one page
+//! per log entry.
 
 use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
@@ -14,14 +15,23 @@ use std::cmp::Reverse;
 
 impl KeptAs {
     /// Returns the index row for the older version that the commit `created` wrote.
-    pub fn version(bucket: InodeId, key: NameBytes, created: CommitNumber, is_null: bool) -> KeptAs {
+    pub fn version(
+        bucket: InodeId,
+        key: NameBytes,
+        created: CommitNumber,
+        is_null: bool,
+    ) -> KeptAs {
         let version = if is_null { ObjectVersion::Null } else { ObjectVersion::Id(created) };
         KeptAs { bucket, key, role: ReferenceRole::OlderVersion(version) }
     }
 
     /// Returns the index row for a part of a multipart upload.
     pub fn part(bucket: InodeId, key: NameBytes, upload: MultipartId, number: u32) -> KeptAs {
-        KeptAs { bucket, key, role: ReferenceRole::Part(upload, u16::try_from(number).unwrap_or(u16::MAX)) }
+        KeptAs {
+            bucket,
+            key,
+            role: ReferenceRole::Part(upload, u16::try_from(number).unwrap_or(u16::MAX)),
+        }
     }
 }
 
@@ -59,7 +69,8 @@ pub fn catch_up(tx: &mut Transaction<'_>) -> Result<bool, StateError> {
     let mut row_budget = INDEXED_REFERENCES_PER_ENTRY;
 
     // Index the older versions first.
-    let versions = KEPT_VERSIONS.range(..).after(Some(&progress.version)).rows(&tx.state, row_budget)?;
+    let versions =
+        KEPT_VERSIONS.range(..).after(Some(&progress.version)).rows(&tx.state, row_budget)?;
     for (row, KeptVersion { is_null, item, .. }) in versions {
         progress.version = KEPT_VERSIONS.encode(&row);
         row_budget -= 1;
@@ -70,14 +81,17 @@ pub fn catch_up(tx: &mut Transaction<'_>) -> Result<bool, StateError> {
 
     // Spend the rest of the budget on parts, one whole upload at a time.
     while row_budget > 0 {
-        let Some(row) = MULTIPARTS.range(..).after(Some(&progress.multipart)).keys(&tx.state, 1)?.pop() else {
+        let Some(row) =
+            MULTIPARTS.range(..).after(Some(&progress.multipart)).keys(&tx.state, 1)?.pop()
+        else {
             tx.delete(UNINDEXED, ());
             return Ok(true);
         };
         progress.multipart = MULTIPARTS.encode(&row);
 
         let (bucket, key, upload) = row;
-        let parts = PARTS.range((upload, 0)..=(upload, u32::MAX)).rows(&tx.state, PARTS_MAX.into())?;
+        let parts =
+            PARTS.range((upload, 0)..=(upload, u32::MAX)).rows(&tx.state, PARTS_MAX.into())?;
         row_budget = row_budget.saturating_sub(parts.len() + 1);
         for ((_, number), file) in parts {
             add(tx, file, &KeptAs::part(bucket, key.clone(), upload, number));

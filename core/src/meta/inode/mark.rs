@@ -14,7 +14,11 @@ use crate::refusal::Refusal;
 /// Changes a directory's marks. All changes of marks go through this function.
 ///
 /// Once a directory has been marked, it is no longer removed automatically when it becomes empty.
-pub fn change(tx: &mut Transaction<'_>, directory: InodeId, change: impl FnOnce(&mut Marks)) -> Result<(), StateError> {
+pub fn change(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+    change: impl FnOnce(&mut Marks),
+) -> Result<(), StateError> {
     let (record, mut state) = inodes::referred_directory(&tx.state, directory)?;
     change(&mut state.marks);
     state.is_kept |= state.marks.any();
@@ -22,7 +26,10 @@ pub fn change(tx: &mut Transaction<'_>, directory: InodeId, change: impl FnOnce(
 }
 
 /// Returns the marked directories from a directory in the tree up to the root, including both.
-pub fn above(view: &dyn StateReader, mut directory: InodeId) -> Result<MarkedDirectories, StateError> {
+pub fn above(
+    view: &dyn StateReader,
+    mut directory: InodeId,
+) -> Result<MarkedDirectories, StateError> {
     let mut marked = Vec::new();
 
     // Limit the depth, in case damaged directories form a cycle.
@@ -40,10 +47,18 @@ pub fn above(view: &dyn StateReader, mut directory: InodeId) -> Result<MarkedDir
 
 /// Returns the marked directories that an inode belongs to.
 ///
-/// These are the ones above its first link. For an inode without links, they are the ones above its last link, or above the place of its creation. A marked directory in the tree also belongs to itself.
-pub fn of_inode(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<MarkedDirectories, StateError> {
+/// These are the ones above its first link. For an inode without links, they are the ones above its
+/// last link, or above the place of its creation. A marked directory in the tree also belongs to
+/// itself.
+pub fn of_inode(
+    view: &dyn StateReader,
+    id: InodeId,
+    record: &InodeRecord,
+) -> Result<MarkedDirectories, StateError> {
     match &record.place {
-        InodePlace::Linked { first, .. } if record.directory().is_none() => above(view, first.directory),
+        InodePlace::Linked { first, .. } if record.directory().is_none() => {
+            above(view, first.directory)
+        }
         InodePlace::Root | InodePlace::Linked { .. } => above(view, id),
         InodePlace::Trash(key) => Ok(TRASH.referred(view, *key)?.marked),
         InodePlace::Held(marked) | InodePlace::Kept(marked) => Ok(marked.clone()),
@@ -51,36 +66,56 @@ pub fn of_inode(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Re
 }
 
 /// Returns true if an inode is a marked directory, or has one below it.
-pub fn is_in_tree(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<bool, StateError> {
+pub fn is_in_tree(
+    view: &dyn StateReader,
+    id: InodeId,
+    record: &InodeRecord,
+) -> Result<bool, StateError> {
     if record.is_marked() {
         return Ok(true);
     }
     Ok(record.directory().is_some() && USAGE.get(view, id)?.is_some_and(|usage| usage.marked > 0))
 }
 
-/// Fails with [`Refusal::CrossesMark`] unless two directories have the same nearest marked directory.
-pub fn check_same(view: &dyn StateReader, first: InodeId, second: InodeId) -> Result<(), MetadataError> {
-    let is_same = first == second || above(view, first)?.nearest() == above(view, second)?.nearest();
+/// Fails with [`Refusal::CrossesMark`] unless two directories have the same nearest marked
+/// directory.
+pub fn check_same(
+    view: &dyn StateReader,
+    first: InodeId,
+    second: InodeId,
+) -> Result<(), MetadataError> {
+    let is_same =
+        first == second || above(view, first)?.nearest() == above(view, second)?.nearest();
     if is_same { Ok(()) } else { Err(Refusal::CrossesMark.into()) }
 }
 
 /// Checks that an inode may move from the directory `from` to the directory `to`.
 ///
-/// Fails with [`Refusal::CrossesMark`] if the hard links of one file could end up below different marked directories, or if a directory would enter or leave a snapshot root.
-pub fn check_move(view: &dyn StateReader, id: InodeId, from: InodeId, to: InodeId) -> Result<(), MetadataError> {
+/// Fails with [`Refusal::CrossesMark`] if the hard links of one file could end up below different
+/// marked directories, or if a directory would enter or leave a snapshot root.
+pub fn check_move(
+    view: &dyn StateReader,
+    id: InodeId,
+    from: InodeId,
+    to: InodeId,
+) -> Result<(), MetadataError> {
     if from == to {
         return Ok(());
     }
 
     let record = inodes::referred(view, id)?;
-    if record.directory().is_some() && past::find_roots(view, from)? != past::find_roots(view, to)? {
+    if record.directory().is_some() && past::find_roots(view, from)? != past::find_roots(view, to)?
+    {
         return Err(Refusal::CrossesMark.into());
     }
 
     let moves_hard_links = match record.body {
         InodeBody::File(..) => record.links() > 1,
-        // A marked directory can always move, because its files keep their nearest marked directory.
-        InodeBody::Directory(state) => !state.marks.any() && USAGE.get(view, id)?.is_some_and(|usage| usage.linked > 0),
+        // A marked directory can always move, because its files keep their nearest marked
+        // directory.
+        InodeBody::Directory(state) => {
+            !state.marks.any() && USAGE.get(view, id)?.is_some_and(|usage| usage.linked > 0)
+        }
     };
     if moves_hard_links { check_same(view, from, to) } else { Ok(()) }
 }

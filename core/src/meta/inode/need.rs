@@ -2,7 +2,10 @@
 //!
 //! Repair, drains, `fsck`, `replication` and freeing all use this module.
 //!
-//! A blob's record has the highest replication of any version that uses it ([`asked_copies`]). References other than files and older versions need at most one replica on each node that stays in the cluster, so they never block a drain. An upload still needs the write quorum for its commit.
+//! A blob's record has the highest replication of any version that uses it ([`asked_copies`]).
+//! References other than files and older versions need at most one replica on each node that stays
+//! in the cluster, so they never block a drain. An upload still needs the write quorum for its
+//! commit.
 
 use super::past_file::{self, PAST_USES_READ_MAX};
 use super::reference::{BlobReferences, FoundReference, ReferenceRecord};
@@ -29,20 +32,23 @@ pub struct BlobNeed {
     pub status: FileStatus,
     /// The number of replicas that each chunk needs.
     pub copies: u8,
-    /// True if the blob has references, and an administrator has abandoned them all. Nothing then waits for its lost chunks.
+    /// True if the blob has references, and an administrator has abandoned them all. Nothing then
+    /// waits for its lost chunks.
     pub is_given_up: bool,
 }
 
 /// How strongly a reference needs its blobs, from weakest to strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Demand {
-    /// The reference is abandoned. Chunks with a replica are still repaired, but no drain waits for lost ones.
+    /// The reference is abandoned. Chunks with a replica are still repaired, but no drain waits for
+    /// lost ones.
     GivenUp,
     /// The chunks are repaired, but `fsck` does not fail if they are lost.
     Quiet,
     /// The loss of a chunk raises the alarm.
     Alarm,
-    /// Like `Alarm`, and the reference needs all its replicas even if fewer nodes would stay after a drain.
+    /// Like `Alarm`, and the reference needs all its replicas even if fewer nodes would stay after
+    /// a drain.
     AllCopies,
 }
 
@@ -56,7 +62,9 @@ impl FoundReference {
         Ok(match self.role.kind() {
             ReferenceKind::File | ReferenceKind::OlderVersion => Demand::AllCopies,
             ReferenceKind::Part | ReferenceKind::Held | ReferenceKind::Snapshot => Demand::Alarm,
-            ReferenceKind::Trash | ReferenceKind::Displaced | ReferenceKind::Upload => Demand::Quiet,
+            ReferenceKind::Trash | ReferenceKind::Displaced | ReferenceKind::Upload => {
+                Demand::Quiet
+            }
         })
     }
 }
@@ -66,7 +74,8 @@ pub struct BlobNeeds {
     pub grace: RemovalGrace,
     /// The default number of replicas. Drains and removals leave at least as many nodes.
     default: u8,
-    /// Number of storage nodes that are neither draining nor removed. It is counted when it is first needed.
+    /// Number of storage nodes that are neither draining nor removed. It is counted when it is
+    /// first needed.
     staying: Option<u8>,
 }
 
@@ -74,7 +83,11 @@ impl BlobNeeds {
     /// Reads the settings and the time of the cluster.
     pub fn read(view: &dyn StateReader) -> Result<BlobNeeds, StateError> {
         let default = query::cluster(view)?.map_or(u8::MAX, |(_, settings)| settings.replication);
-        Ok(BlobNeeds { grace: RemovalGrace::read(view, query::time(view)?)?, default, staying: None })
+        Ok(BlobNeeds {
+            grace: RemovalGrace::read(view, query::time(view)?)?,
+            default,
+            staying: None,
+        })
     }
 
     /// Returns how important a blob is, and how many replicas it needs.
@@ -120,7 +133,11 @@ impl BlobNeeds {
     }
 
     /// Returns the number of replicas that one reference needs.
-    pub fn copies_of(&mut self, view: &dyn StateReader, reference: &FoundReference) -> Result<u8, StateError> {
+    pub fn copies_of(
+        &mut self,
+        view: &dyn StateReader,
+        reference: &FoundReference,
+    ) -> Result<u8, StateError> {
         let requested_copies = reference.record.copies();
         if reference.demand(view)? == Demand::AllCopies {
             Ok(requested_copies)
@@ -151,7 +168,9 @@ impl BlobNeeds {
 
 /// Returns the highest replication of any version that uses a blob, or zero if there is none.
 ///
-/// Versions in snapshots count too. Live versions count only if they pass `is_included`. The search stops once it reaches `enough`. If there are too many versions to read, the result is at least the blob's current replication.
+/// Versions in snapshots count too. Live versions count only if they pass `is_included`. The search
+/// stops once it reaches `enough`. If there are too many versions to read, the result is at least
+/// the blob's current replication.
 pub fn asked_copies(
     view: &dyn StateReader,
     number: BlobNumber,
@@ -179,7 +198,9 @@ pub fn asked_copies(
     }
 
     if copies < enough && *query::counters(view)?.snapshot_roots > 0 {
-        if uses::past_uses(number, InodeId(0)).keys(view, PAST_USES_READ_MAX)?.len() == PAST_USES_READ_MAX {
+        if uses::past_uses(number, InodeId(0)).keys(view, PAST_USES_READ_MAX)?.len()
+            == PAST_USES_READ_MAX
+        {
             return Ok(copies.max(record.copies()));
         }
 
@@ -195,9 +216,16 @@ pub fn asked_copies(
 
 /// Lowers a blob's replication to the highest that its versions still ask for.
 ///
-/// `group_budget` is the number of groups that may still be changed. A blob with more groups keeps its replication.
-pub fn lower(tx: &mut Transaction<'_>, number: BlobNumber, group_budget: &mut u64) -> Result<(), MetadataError> {
-    let Some(record) = tx.get(BLOBS, number)?.filter(|record| record.length().is_some()) else { return Ok(()) };
+/// `group_budget` is the number of groups that may still be changed. A blob with more groups keeps
+/// its replication.
+pub fn lower(
+    tx: &mut Transaction<'_>,
+    number: BlobNumber,
+    group_budget: &mut u64,
+) -> Result<(), MetadataError> {
+    let Some(record) = tx.get(BLOBS, number)?.filter(|record| record.length().is_some()) else {
+        return Ok(());
+    };
     let replication = asked_copies(&tx.state, number, &record, record.copies(), |_| true)?;
 
     if (1..record.copies()).contains(&replication) && u64::from(record.groups()) <= *group_budget {

@@ -1,9 +1,12 @@
 //! Saves entries, inodes, extents and shares for snapshots before they change. See ADR 0061.
 //!
-//! A *root* is a directory with snapshots, and a saved value is a *past row*. The old value is saved under the key's *home* snapshot, unless the key already has a past row there or later. The home is the root's newest snapshot. For an extent or a share, it is the newest snapshot that contains their version. A root's snapshots treat rows outside the root as absent.
+//! A *root* is a directory with snapshots, and a saved value is a *past row*. The old value is
+//! saved under the key's *home* snapshot, unless the key already has a past row there or later. The
+//! home is the root's newest snapshot. For an extent or a share, it is the newest snapshot that
+//! contains their version. A root's snapshots treat rows outside the root as absent.
 //!
-//! No hard link crosses a root, and no directory moves into or out of one. So the roots above a directory stay the same for as long
-//! as it is in the tree.
+//! No hard link crosses a root, and no directory moves into or out of one. So the roots above a
+//! directory stay the same for as long as it is in the tree.
 
 use super::past_view::{PastView, Snapshot};
 use super::{fence, inodes};
@@ -11,8 +14,8 @@ use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::limit::DEPTH_MAX;
 use crate::meta::blob::uses;
 use crate::meta::record::{
-    BlobShare, EntryTarget, ExtentRecord, InodePlace, InodeRecord, PastKey, PastNumbers, PastRow, RootRecord,
-    VersionId, VersionLayout,
+    BlobShare, EntryTarget, ExtentRecord, InodePlace, InodeRecord, PastKey, PastNumbers, PastRow,
+    RootRecord, VersionId, VersionLayout,
 };
 use crate::meta::state::{
     ENTRIES, EXTENTS, INODES, PAST, PAST_BY, PAST_NUMBERS, PAST_USES, ROOTS, SHARES, Transaction,
@@ -95,9 +98,16 @@ impl VersionWriter {
         let key = (self.version.created, blob);
         if !self.homes.is_empty() {
             // Snapshots see only the current bytes of a share, not the displaced ones.
-            let visible_part = |share: BlobShare| (share.current > 0).then_some(BlobShare { displaced: 0, ..share });
+            let visible_part = |share: BlobShare| {
+                (share.current > 0).then_some(BlobShare { displaced: 0, ..share })
+            };
             let old = SHARES.get(&tx.state, key)?.and_then(visible_part);
-            self.save(tx, &PastKey::Share(key.0, blob), old.as_ref(), share.and_then(visible_part).as_ref())?;
+            self.save(
+                tx,
+                &PastKey::Share(key.0, blob),
+                old.as_ref(),
+                share.and_then(visible_part).as_ref(),
+            )?;
         }
 
         match share {
@@ -135,7 +145,14 @@ pub fn set_entry(
         tx.changed_roots.insert(root);
         let Some(home) = newest(&tx.state, root)? else { continue };
         let old = ENTRIES.get(&tx.state, key.clone())?;
-        save(tx, &PastKey::Entry(*directory, name.clone()), *directory, home, old.as_ref(), target.as_ref())?;
+        save(
+            tx,
+            &PastKey::Entry(*directory, name.clone()),
+            *directory,
+            home,
+            old.as_ref(),
+            target.as_ref(),
+        )?;
     }
 
     match target {
@@ -178,7 +195,8 @@ pub fn save_inode(
 
 /// Saves the old value of a row for the snapshots up to `home`.
 ///
-/// If the row returns to the value of its last past row, that past row is removed. So temporary files leave nothing behind.
+/// If the row returns to the value of its last past row, that past row is removed. So temporary
+/// files leave nothing behind.
 fn save<V: Record>(
     tx: &mut Transaction<'_>,
     key: &PastKey,
@@ -195,7 +213,11 @@ fn save<V: Record>(
         [] if old != new => add_row(tx, key, home, &PastRow { value: old, owner }),
         [number] => {
             let last = PAST.referred(&tx.state, (key.clone(), home.root, number))?;
-            if last.value == new { remove_row(tx, key, Snapshot { number, ..home }, &last) } else { Ok(()) }
+            if last.value == new {
+                remove_row(tx, key, Snapshot { number, ..home }, &last)
+            } else {
+                Ok(())
+            }
         }
         _ => Ok(()),
     }
@@ -211,14 +233,21 @@ pub fn rewrite_inode(
     record: &InodeRecord,
 ) -> Result<bool, StateError> {
     let key = PastKey::Inode(id);
-    let Some(&number) = numbers(&tx.state, &key, root)?.since(number).first() else { return Ok(false) };
-    tx.put(PAST, (key, root, number), &PastRow { value: Some(record.to_bytes(tx.state.level)), owner: id });
+    let Some(&number) = numbers(&tx.state, &key, root)?.since(number).first() else {
+        return Ok(false);
+    };
+    tx.put(
+        PAST,
+        (key, root, number),
+        &PastRow { value: Some(record.to_bytes(tx.state.level)), owner: id },
+    );
     Ok(true)
 }
 
 /// Adds a past row.
 ///
-/// If the row refers to a blob, a version or another row of the same root must still keep that blob.
+/// If the row refers to a blob, a version or another row of the same root must still keep that
+/// blob.
 pub fn add_row(
     tx: &mut Transaction<'_>,
     key: &PastKey,
@@ -275,12 +304,19 @@ pub fn kept_blob(key: &PastKey, row: &PastRow) -> Option<BlobNumber> {
 }
 
 /// Returns the snapshots of a root at which a key has past rows.
-pub fn numbers(view: &dyn StateReader, key: &PastKey, root: InodeId) -> Result<PastNumbers, StateError> {
+pub fn numbers(
+    view: &dyn StateReader,
+    key: &PastKey,
+    root: InodeId,
+) -> Result<PastNumbers, StateError> {
     Ok(PAST_NUMBERS.get(view, (key.clone(), root))?.unwrap_or_default())
 }
 
 /// Returns each root that has past rows of an inode, with the snapshots of those rows.
-pub fn numbers_of_inode(view: &dyn StateReader, id: InodeId) -> Result<Vec<(InodeId, PastNumbers)>, StateError> {
+pub fn numbers_of_inode(
+    view: &dyn StateReader,
+    id: InodeId,
+) -> Result<Vec<(InodeId, PastNumbers)>, StateError> {
     let key = |root| (PastKey::Inode(id), InodeId(root));
     let rows = PAST_NUMBERS.range(key(0)..key(u64::MAX)).rows(view, usize::MAX)?;
     Ok(rows.into_iter().map(|((_, root), numbers)| (root, numbers)).collect())
@@ -296,7 +332,9 @@ pub fn home_of_extents(
     version: VersionId,
     end: CommitNumber,
 ) -> Result<Option<CommitNumber>, StateError> {
-    newest_with(view, root, record, version, end, |layout| matches!(layout, VersionLayout::Extents(_)))
+    newest_with(view, root, record, version, end, |layout| {
+        matches!(layout, VersionLayout::Extents(_))
+    })
 }
 
 /// Returns the newest snapshot before `end` that has the version with a matching layout.
@@ -308,7 +346,9 @@ pub fn newest_with(
     end: CommitNumber,
     layout_matches: impl Fn(VersionLayout) -> bool,
 ) -> Result<Option<CommitNumber>, StateError> {
-    let Some(newest) = record.newest_before(end).filter(|newest| *newest > created) else { return Ok(None) };
+    let Some(newest) = record.newest_before(end).filter(|newest| *newest > created) else {
+        return Ok(None);
+    };
 
     let has_version = |file: Option<InodeRecord>| {
         file.as_ref()
@@ -319,13 +359,17 @@ pub fn newest_with(
         return Ok(Some(newest));
     }
 
-    // Otherwise search the inode's past rows. Each row serves the snapshots after the previous row, up to its own number.
+    // Otherwise search the inode's past rows. Each row serves the snapshots after the previous row,
+    // up to its own number.
     let key = PastKey::Inode(inode);
     let mut newest_match = None;
     let mut previous = created;
-    for &number in numbers(view, &key, root)?.since(created).iter().take_while(|number| **number <= newest) {
+    for &number in
+        numbers(view, &key, root)?.since(created).iter().take_while(|number| **number <= newest)
+    {
         let row = PAST.referred(view, (key.clone(), root, number))?;
-        let reader = record.newest_before(CommitNumber(number.0 + 1)).filter(|reader| *reader > previous);
+        let reader =
+            record.newest_before(CommitNumber(number.0 + 1)).filter(|reader| *reader > previous);
         if has_version(row.value.and_then(|value| InodeRecord::from_bytes(&value))) {
             newest_match = reader.or(newest_match);
         }
@@ -343,7 +387,10 @@ pub fn former_roots(view: &dyn StateReader, id: InodeId) -> Result<Vec<InodeId>,
 /// Returns the snapshot roots at and above a directory, the nearest first.
 ///
 /// A directory that is not in the tree has none.
-pub fn find_roots(view: &dyn StateReader, mut directory: InodeId) -> Result<Vec<InodeId>, StateError> {
+pub fn find_roots(
+    view: &dyn StateReader,
+    mut directory: InodeId,
+) -> Result<Vec<InodeId>, StateError> {
     let mut roots = Vec::new();
 
     // Limit the depth, in case damaged directories form a cycle.
@@ -365,7 +412,10 @@ pub fn is_root(record: &InodeRecord) -> bool {
 }
 
 /// Like [`find_roots`], but cached for one log entry. Reads nothing if there are no snapshots.
-pub fn roots_above(tx: &mut Transaction<'_>, directory: InodeId) -> Result<Vec<InodeId>, StateError> {
+pub fn roots_above(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+) -> Result<Vec<InodeId>, StateError> {
     if *tx.counters.snapshot_roots == 0 {
         return Ok(Vec::new());
     } else if let Some(cached_roots) = tx.roots_above.get(&directory) {
@@ -378,11 +428,17 @@ pub fn roots_above(tx: &mut Transaction<'_>, directory: InodeId) -> Result<Vec<I
 }
 
 /// Returns the snapshot roots that contain an inode with this record. A root contains itself.
-fn roots_of(tx: &mut Transaction<'_>, id: InodeId, record: Option<&InodeRecord>) -> Result<Vec<InodeId>, StateError> {
+fn roots_of(
+    tx: &mut Transaction<'_>,
+    id: InodeId,
+    record: Option<&InodeRecord>,
+) -> Result<Vec<InodeId>, StateError> {
     let Some(record) = record else { return Ok(Vec::new()) };
     let mut roots = match &record.place {
         InodePlace::Linked { first, .. } => roots_above(tx, first.directory)?,
-        InodePlace::Root | InodePlace::Trash(_) | InodePlace::Held(_) | InodePlace::Kept(_) => Vec::new(),
+        InodePlace::Root | InodePlace::Trash(_) | InodePlace::Held(_) | InodePlace::Kept(_) => {
+            Vec::new()
+        }
     };
 
     if is_root(record) {

@@ -1,7 +1,8 @@
 //! Finds files in snapshots, and describes them for clients.
 //!
-//! A client sees such a file under [another id](InodeId::in_snapshots), and the number of the snapshot is its revision. So it reads
-//! and copies the file with the usual requests, and cannot change the live file by mistake.
+//! A client sees such a file under [another id](InodeId::in_snapshots), and the number of the
+//! snapshot is its revision. So it reads and copies the file with the usual requests, and cannot
+//! change the live file by mistake.
 
 use super::past_view::{PastView, Snapshot};
 use super::requester::Requester;
@@ -29,13 +30,21 @@ pub struct PastFile {
 
 impl PastFile {
     /// Reads an inode from a snapshot. Returns `None` if the snapshot does not contain it.
-    pub fn read(view: &dyn StateReader, snapshot: Snapshot, inode: InodeId) -> Result<Option<PastFile>, StateError> {
+    pub fn read(
+        view: &dyn StateReader,
+        snapshot: Snapshot,
+        inode: InodeId,
+    ) -> Result<Option<PastFile>, StateError> {
         let record = INODES.get(&PastView::new(view, snapshot), inode)?;
         Ok(record.map(|record| PastFile { snapshot, inode, record }))
     }
 
     /// Reads a file or directory that an entry of a snapshot refers to.
-    pub fn referred(view: &PastView<'_>, snapshot: Snapshot, inode: InodeId) -> Result<PastFile, StateError> {
+    pub fn referred(
+        view: &PastView<'_>,
+        snapshot: Snapshot,
+        inode: InodeId,
+    ) -> Result<PastFile, StateError> {
         Ok(PastFile { snapshot, inode, record: inodes::referred(view, inode)? })
     }
 
@@ -49,7 +58,8 @@ impl PastFile {
         }
         let Some(info) = SNAPSHOTS.get(view, commit)? else { return Ok(None) };
 
-        let file = PastFile::read(view, Snapshot { root: info.root, number: commit }, inode.original())?;
+        let file =
+            PastFile::read(view, Snapshot { root: info.root, number: commit }, inode.original())?;
         Ok(file.filter(|file| file.record.version().is_some()))
     }
 
@@ -64,21 +74,31 @@ impl PastFile {
     }
 
     /// Returns the rights of `requester` on this file: at most to list and to read.
-    pub fn rights(&self, view: &dyn StateReader, requester: &Requester) -> Result<Rights, StateError> {
+    pub fn rights(
+        &self,
+        view: &dyn StateReader,
+        requester: &Requester,
+    ) -> Result<Rights, StateError> {
         let past_view = self.view(view);
         let mut rights = requester.at_first_name(&past_view, self.inode, &self.record)?;
 
-        // Try the file's other hard links, because a later grant may cover only one of them. Only names that the live file still has
-        // can be found.
+        // Try the file's other hard links, because a later grant may cover only one of them. Only
+        // names that the live file still has can be found.
         if self.record.links() > 1 && !rights.has(Right::Read) {
             let key = |directory| (self.inode, InodeId(directory), NameBytes::default());
             let other_links = LINKS.range(key(0)..key(u64::MAX)).keys(view, JUDGED_LINKS_MAX)?;
-            let first_link = INODES.get(view, self.inode)?.and_then(|live| live.first_link().cloned());
-            let other_links = other_links.into_iter().map(|(_, directory, component)| (directory, component));
+            let first_link =
+                INODES.get(view, self.inode)?.and_then(|live| live.first_link().cloned());
+            let other_links =
+                other_links.into_iter().map(|(_, directory, component)| (directory, component));
 
             for name in other_links.chain(first_link.map(|link| (link.directory, link.component))) {
-                if ENTRIES.get(&past_view, name.clone())?.is_some_and(|target| target.inode() == self.inode) {
-                    rights = rights | (requester.in_directory(&past_view, name.0)? & Right::Read.into());
+                if ENTRIES
+                    .get(&past_view, name.clone())?
+                    .is_some_and(|target| target.inode() == self.inode)
+                {
+                    rights =
+                        rights | (requester.in_directory(&past_view, name.0)? & Right::Read.into());
                 }
             }
         }
@@ -91,9 +111,9 @@ impl PastFile {
         let Some(version) = self.record.version() else { return Ok(false) };
         Ok(match version.layout {
             VersionLayout::Whole(own) => own == blob,
-            VersionLayout::Extents(_) => {
-                SHARES.get(&self.view(view), (version.created, blob))?.is_some_and(|share| share.current > 0)
-            }
+            VersionLayout::Extents(_) => SHARES
+                .get(&self.view(view), (version.created, blob))?
+                .is_some_and(|share| share.current > 0),
         })
     }
 
@@ -122,8 +142,14 @@ impl PastFile {
         let root = prefix_of(view, self.snapshot.root)?;
         let snapshot = SNAPSHOTS.referred(view, self.snapshot.number)?.name;
 
-        let parts =
-            [&root, SNAPSHOTS_DIRECTORY.as_bytes(), b"/", snapshot.as_bytes(), b"/", &self.name_below_root(view)?];
+        let parts = [
+            &root,
+            SNAPSHOTS_DIRECTORY.as_bytes(),
+            b"/",
+            snapshot.as_bytes(),
+            b"/",
+            &self.name_below_root(view)?,
+        ];
         Ok(FileName::new(NameBytes::concat(&parts).without_slash())
             .unwrap_or_else(|_| FileName::of_nameless(self.inode)))
     }
@@ -134,7 +160,8 @@ impl PastFile {
         match &mut entry {
             ListEntry::File(file) => file.commit = self.snapshot.number,
             ListEntry::Directory(directory) => {
-                let parent = if self.inode == self.snapshot.root { self.inode } else { directory.parent };
+                let parent =
+                    if self.inode == self.snapshot.root { self.inode } else { directory.parent };
                 directory.parent = parent.in_snapshots();
                 *directory.snapshot = Some(self.snapshot.number);
             }
@@ -158,7 +185,9 @@ fn collect_changes(
 ) -> Result<(), StateError> {
     for (root, numbers) in past::numbers_of_inode(view, inode)? {
         for number in numbers.0 {
-            candidates.extend(covered_by(view, Snapshot { root, number })?.map(|snapshot| (snapshot, inode)));
+            candidates.extend(
+                covered_by(view, Snapshot { root, number })?.map(|snapshot| (snapshot, inode)),
+            );
         }
     }
     Ok(())
@@ -167,18 +196,33 @@ fn collect_changes(
 /// Returns the newest snapshot that reads a past row saved for the given snapshot.
 ///
 /// That is the given snapshot itself, unless it is being deleted.
-pub fn covered_by(view: &dyn StateReader, Snapshot { root, number }: Snapshot) -> Result<Option<Snapshot>, StateError> {
-    Ok(ROOTS.referred(view, root)?.newest_before(CommitNumber(number.0 + 1)).map(|number| Snapshot { root, number }))
+pub fn covered_by(
+    view: &dyn StateReader,
+    Snapshot { root, number }: Snapshot,
+) -> Result<Option<Snapshot>, StateError> {
+    Ok(ROOTS
+        .referred(view, root)?
+        .newest_before(CommitNumber(number.0 + 1))
+        .map(|number| Snapshot { root, number }))
 }
 
 /// Returns the files in snapshots that use a blob, the newest first.
 ///
-/// `users` are the files whose live versions use the blob. They matter because a snapshot reads live extents until these change. If several snapshots of a root have the same version and redundancy, only the newest is returned.
-pub fn references_of(view: &dyn StateReader, blob: BlobNumber, users: &[InodeId]) -> Result<Vec<PastFile>, StateError> {
+/// `users` are the files whose live versions use the blob. They matter because a snapshot reads
+/// live extents until these change. If several snapshots of a root have the same version and
+/// redundancy, only the newest is returned.
+pub fn references_of(
+    view: &dyn StateReader,
+    blob: BlobNumber,
+    users: &[InodeId],
+) -> Result<Vec<PastFile>, StateError> {
     let mut candidates = BTreeSet::new();
     let mut files: BTreeSet<InodeId> = users.iter().copied().collect();
-    for (_, root, inode, number) in uses::past_uses(blob, InodeId(0)).keys(view, PAST_USES_READ_MAX)? {
-        candidates.extend(covered_by(view, Snapshot { root, number })?.map(|snapshot| (snapshot, inode)));
+    for (_, root, inode, number) in
+        uses::past_uses(blob, InodeId(0)).keys(view, PAST_USES_READ_MAX)?
+    {
+        candidates
+            .extend(covered_by(view, Snapshot { root, number })?.map(|snapshot| (snapshot, inode)));
         files.insert(inode);
     }
     for inode in files {
@@ -189,8 +233,10 @@ pub fn references_of(view: &dyn StateReader, blob: BlobNumber, users: &[InodeId]
     let mut seen_versions = BTreeSet::new();
     for (snapshot, inode) in candidates.into_iter().rev() {
         let Some(file) = PastFile::read(view, snapshot, inode)? else { continue };
-        let version_key =
-            file.record.version().map(|version| (snapshot.root, version.created, file.record.redundancy()));
+        let version_key = file
+            .record
+            .version()
+            .map(|version| (snapshot.root, version.created, file.record.redundancy()));
         if !seen_versions.contains(&version_key) && file.keeps(view, blob)? {
             seen_versions.insert(version_key);
             references.push(file);

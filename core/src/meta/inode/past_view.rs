@@ -1,6 +1,8 @@
 //! A view of the state at a snapshot, so that the usual queries also work on snapshots.
 //!
-//! A key has the value of its first past row at or after the snapshot, or else its live value. The snapshot's root appears at its current path, below the live directories. So names and rights are resolved as usual.
+//! A key has the value of its first past row at or after the snapshot, or else its live value. The
+//! snapshot's root appears at its current path, below the live directories. So names and rights are
+//! resolved as usual.
 
 use super::{inodes, past};
 use crate::format::FormatLevel;
@@ -58,7 +60,8 @@ impl<'v> PastView<'v> {
 
     /// Returns a view whose scans also return the names that the snapshot lacks, as [`ABSENT`].
     ///
-    /// A directory can have any number of names that exist only in other snapshots or in the live tree. A listing counts them to limit the work for one page.
+    /// A directory can have any number of names that exist only in other snapshots or in the live
+    /// tree. A listing counts them to limit the work for one page.
     pub fn for_listing(live: &'v dyn StateReader, snapshot: Snapshot) -> PastView<'v> {
         PastView { shows_absent: true, ..PastView::new(live, snapshot) }
     }
@@ -71,7 +74,11 @@ impl<'v> PastView<'v> {
     }
 
     /// Like [`PastView::saved`], given the snapshots at which the key has past rows.
-    fn saved_among(&self, key: &PastKey, numbers: &PastNumbers) -> Result<Option<Option<Vec<u8>>>, StateError> {
+    fn saved_among(
+        &self,
+        key: &PastKey,
+        numbers: &PastNumbers,
+    ) -> Result<Option<Option<Vec<u8>>>, StateError> {
         let Snapshot { root, number } = self.snapshot;
         let Some(&row_number) = numbers.since(number).first() else { return Ok(None) };
         Ok(Some(PAST.referred(self.live, (key.clone(), root, row_number))?.value))
@@ -79,7 +86,8 @@ impl<'v> PastView<'v> {
 
     /// Returns true if a directory is at or below the root now.
     ///
-    /// Only then are its live entries valid for the snapshot. A directory that left the root through the trash may have gained entries elsewhere, and no past row hides those.
+    /// Only then are its live entries valid for the snapshot. A directory that left the root
+    /// through the trash may have gained entries elsewhere, and no past row hides those.
     fn is_inside(&self, directory: InodeId) -> Result<bool, StateError> {
         let mut cache = self.inside.borrow_mut();
         let mut uncached_directories = Vec::new();
@@ -105,7 +113,8 @@ impl<'v> PastView<'v> {
     pub fn leads_to_root(&self, directory: InodeId) -> Result<bool, StateError> {
         let mut way = self.way.borrow_mut();
 
-        // Collect the ancestors on first use. Stop at a duplicate, in case the directories form a cycle.
+        // Collect the ancestors on first use. Stop at a duplicate, in case the directories form a
+        // cycle.
         if way.is_empty() {
             let mut next = Some(self.snapshot.root);
             while let Some(ancestor) = next
@@ -136,7 +145,8 @@ impl<'v> PastView<'v> {
             ));
         }
 
-        // Show the live inode if it is inside the root and unchanged, or if it is the root or an ancestor of it.
+        // Show the live inode if it is inside the root and unchanged, or if it is the root or an
+        // ancestor of it.
         let Some(value) = self.live.get(&INODES.encode(&id))? else { return Ok(None) };
         let record = InodeRecord::from_bytes(&value).ok_or_else(|| INODES.damaged(id))?;
         let is_unchanged = match record.first_link() {
@@ -149,7 +159,8 @@ impl<'v> PastView<'v> {
 
     /// Returns true if the current grants on a directory apply in the snapshot.
     ///
-    /// They apply on the root and above it, and on directories that were marked in the snapshot and are in the tree now.
+    /// They apply on the root and above it, and on directories that were marked in the snapshot and
+    /// are in the tree now.
     fn has_grants(&self, directory: InodeId) -> Result<bool, StateError> {
         if self.leads_to_root(directory)? {
             return Ok(true);
@@ -171,10 +182,17 @@ impl<'v> PastView<'v> {
         }
     }
 
-    /// Returns the first `limit` rows of [`PAST_NUMBERS`] for the keys within two bounds, in any root.
-    fn next_saved(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Vec<SavedKey>, StateError> {
+    /// Returns the first `limit` rows of [`PAST_NUMBERS`] for the keys within two bounds, in any
+    /// root.
+    fn next_saved(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<SavedKey>, StateError> {
         let before_rows = |key: &[u8]| [&[PAST_NUMBERS.number()][..], key].concat();
-        let after_rows = |key: &[u8]| [&[PAST_NUMBERS.number()][..], key, &AFTER_ALL_ROWS[..]].concat();
+        let after_rows =
+            |key: &[u8]| [&[PAST_NUMBERS.number()][..], key, &AFTER_ALL_ROWS[..]].concat();
 
         let start = match start {
             Bound::Included(key) => before_rows(key),
@@ -196,7 +214,8 @@ impl StateReader for PastView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         // Snapshots do not save grants. They use the live grants, where those apply.
         if let Some(mut rest) = key.strip_prefix(&[GRANTS.number()]) {
-            let grants_apply = InodeId::read(&mut rest).map_or(Ok(false), |directory| self.has_grants(directory))?;
+            let grants_apply = InodeId::read(&mut rest)
+                .map_or(Ok(false), |directory| self.has_grants(directory))?;
             return if grants_apply { self.live.get(key) } else { Ok(None) };
         }
 
@@ -214,9 +233,16 @@ impl StateReader for PastView<'_> {
     /// Merges the live rows with the past rows.
     ///
     /// A scan of entries must stay within one directory. Inodes cannot be scanned.
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, StateError> {
         // Tables that snapshots do not save are read from the live state.
-        let (Bound::Included(first) | Bound::Excluded(first)) = start else { return self.live.scan(start, end, limit) };
+        let (Bound::Included(first) | Bound::Excluded(first)) = start else {
+            return self.live.scan(start, end, limit);
+        };
         if first.first().is_none_or(|table| !PastKey::TABLES.contains(table)) {
             return self.live.scan(start, end, limit);
         }
@@ -225,10 +251,12 @@ impl StateReader for PastView<'_> {
         let mut pairs = Pairs::new();
         let mut start = start.map(<[u8]>::to_vec);
         let shows_absent = self.shows_absent && first.first() == Some(&ENTRIES_TABLE);
-        let placeholder = || shows_absent.then(|| EntryTarget::File(ABSENT).to_bytes(FormatLevel::NEWEST));
+        let placeholder =
+            || shows_absent.then(|| EntryTarget::File(ABSENT).to_bytes(FormatLevel::NEWEST));
 
         while pairs.len() < limit {
-            // Read one page of saved keys and one of live rows. A full page covers only the keys up to its last one, so the merge must end there.
+            // Read one page of saved keys and one of live rows. A full page covers only the keys up
+            // to its last one, so the merge must end there.
             let from = start.as_ref().map(Vec::as_slice);
             let saved_keys = self.next_saved(from, end, limit)?;
             let saved_end = match saved_keys.last() {
@@ -237,7 +265,8 @@ impl StateReader for PastView<'_> {
             };
 
             let live_end = saved_end.as_deref().map_or(end, Bound::Included);
-            let live_rows = if shows_live { self.live.scan(from, live_end, limit)? } else { Pairs::new() };
+            let live_rows =
+                if shows_live { self.live.scan(from, live_end, limit)? } else { Pairs::new() };
             let page_end = match live_rows.last() {
                 Some((key, _)) if live_rows.len() == limit => Some(key.clone()),
                 _ => saved_end.clone(),
@@ -251,7 +280,8 @@ impl StateReader for PastView<'_> {
                 let value = match &page_end {
                     Some(page_end) if key > *page_end => break,
                     _ if root == self.snapshot.root => self.saved_among(&past_key, &numbers)?,
-                    // Look the last key up directly: the page may have ended before its row for this root.
+                    // Look the last key up directly: the page may have ended before its row for
+                    // this root.
                     _ if Some(&key) == saved_end.as_ref() => self.saved(&past_key)?,
                     _ => None,
                 };
@@ -261,7 +291,11 @@ impl StateReader for PastView<'_> {
                 }
             }
 
-            pairs.extend(merged_rows.into_iter().filter_map(|(key, value)| Some((key, value.or_else(placeholder)?))));
+            pairs.extend(
+                merged_rows
+                    .into_iter()
+                    .filter_map(|(key, value)| Some((key, value.or_else(placeholder)?))),
+            );
             let Some(page_end) = page_end else { break };
             start = Bound::Excluded(page_end);
         }

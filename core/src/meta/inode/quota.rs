@@ -1,6 +1,7 @@
 //! Decides whether a change fits into the quotas above it.
 //!
-//! A change is refused only if it raises the usage above a limit. So a quota can be set below the current usage, and changes that do not raise the usage always succeed.
+//! A change is refused only if it raises the usage above a limit. So a quota can be set below the
+//! current usage, and changes that do not raise the usage always succeed.
 
 use super::usage::{self, QuotaUsage};
 use super::{account, description, inodes, mark};
@@ -18,7 +19,9 @@ use std::collections::BTreeMap;
 
 /// A directory's tree, trash and held files may together use this multiple of its byte quota.
 ///
-/// The bound is on their sum, because a deletion moves bytes between them and is never refused. So subdirectories whose quotas add up to their parent's quota cannot push the parent over its bound.
+/// The bound is on their sum, because a deletion moves bytes between them and is never refused. So
+/// subdirectories whose quotas add up to their parent's quota cannot push the parent over its
+/// bound.
 const STORED_QUOTAS_MAX: i128 = 3;
 
 /// A user's overwritten bytes may reach this multiple of the quota.
@@ -54,12 +57,16 @@ pub fn settle(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
         }
 
         if let Some(AccountRecord { user, quota }) = account::of(&tx.state, directory)? {
-            let total =
-                by_user.entry(user).or_insert(AccountChange { directory, quota, change: QuotaUsage::default() });
+            let total = by_user.entry(user).or_insert(AccountChange {
+                directory,
+                quota,
+                change: QuotaUsage::default(),
+            });
             total.change = total.change + change;
         }
 
-        // Check the bound on the trash here too: copies and moves skip admission, and an upload may have been admitted for another directory.
+        // Check the bound on the trash here too: copies and moves skip admission, and an upload may
+        // have been admitted for another directory.
         let new_charges = new_charges.get(&directory).copied().unwrap_or_default();
         let added_bytes = (change.used + new_charges.trash + new_charges.purged).bytes;
         if added_bytes > 0 {
@@ -87,18 +94,25 @@ fn check_change(
         check(&tx.state, directory, quota, before, change, credit)?;
         check_unused(&tx.state, directory, quota, before, change)
     };
-    let credited_limit =
-        |kind| quota.limit(kind).map(|limit| limit.saturating_add(saturated(tx.usage.credit.of(kind))));
+    let credited_limit = |kind| {
+        quota.limit(kind).map(|limit| limit.saturating_add(saturated(tx.usage.credit.of(kind))))
+    };
 
     let relaxed_result = match tx.usage.allowance {
-        QuotaAllowance::Limit | QuotaAllowance::Unlimited => return check_against(quota, tx.usage.credit),
+        QuotaAllowance::Limit | QuotaAllowance::Unlimited => {
+            return check_against(quota, tx.usage.credit);
+        }
         QuotaAllowance::Credited => check_against(
-            Quota { bytes: credited_limit(QuotaKind::Bytes), files: credited_limit(QuotaKind::Files) },
+            Quota {
+                bytes: credited_limit(QuotaKind::Bytes),
+                files: credited_limit(QuotaKind::Files),
+            },
             Amount::default(),
         ),
-        QuotaAllowance::Double => {
-            check_against(Quota { bytes: quota.bytes.map(|limit| limit.saturating_mul(2)), ..quota }, tx.usage.credit)
-        }
+        QuotaAllowance::Double => check_against(
+            Quota { bytes: quota.bytes.map(|limit| limit.saturating_mul(2)), ..quota },
+            tx.usage.credit,
+        ),
     };
 
     // On failure, check again with the real quota, so that the refusal reports the real limit.
@@ -115,19 +129,22 @@ fn check_unused(
 ) -> Result<(), MetadataError> {
     let added_bytes = change.used.bytes + change.unused_bytes;
     let unused_bytes = before.unused_bytes + change.unused_bytes;
-    let is_exceeded =
-        |limit: &u64| added_bytes > 0 && unused_bytes > i128::from(UNUSED_QUOTAS_MAX) * i128::from(*limit);
+    let is_exceeded = |limit: &u64| {
+        added_bytes > 0 && unused_bytes > i128::from(UNUSED_QUOTAS_MAX) * i128::from(*limit)
+    };
     let Some(limit) = quota.bytes.filter(is_exceeded) else { return Ok(()) };
 
     let used = saturated(before.used.bytes + before.unused_bytes);
     let needed = saturated(added_bytes);
     let name = directory_name(view, directory)?;
     let kind = QuotaKind::Bytes;
-    let excess = QuotaExcess { inode: directory, directory: name, kind, limit, used, reserved: 0, needed };
+    let excess =
+        QuotaExcess { inode: directory, directory: name, kind, limit, used, reserved: 0, needed };
     Err(Refusal::QuotaExceeded(Box::new(excess)).into())
 }
 
-/// Fails with [`Refusal::QuotaExceeded`] unless an upload could reserve `amount` in these directories.
+/// Fails with [`Refusal::QuotaExceeded`] unless an upload could reserve `amount` in these
+/// directories.
 pub fn check_space(
     view: &dyn StateReader,
     marked: &MarkedDirectories,
@@ -136,7 +153,14 @@ pub fn check_space(
 ) -> Result<(), MetadataError> {
     let change = QuotaUsage { reserved: amount, ..QuotaUsage::default() };
     for applicable in of_marked(view, marked)? {
-        check(view, applicable.directory, applicable.quota, applicable.usage(view)?, change, credit)?;
+        check(
+            view,
+            applicable.directory,
+            applicable.quota,
+            applicable.usage(view)?,
+            change,
+            credit,
+        )?;
     }
     Ok(())
 }
@@ -156,8 +180,12 @@ pub fn is_within_twice(view: &dyn StateReader, directory: InodeId) -> Result<boo
     for applicable in of_marked(view, &MarkedDirectories(vec![directory]))? {
         let used = applicable.usage(view)?.used;
         let Quota { bytes, files } = applicable.quota;
-        let exceeds = |kind, limit: Option<u64>| limit.is_some_and(|limit| used.of(kind) > 2 * i128::from(limit));
-        if exceeds(QuotaKind::Bytes, bytes) || exceeds(QuotaKind::Files, files.map(|files| files.saturating_add(1))) {
+        let exceeds = |kind, limit: Option<u64>| {
+            limit.is_some_and(|limit| used.of(kind) > 2 * i128::from(limit))
+        };
+        if exceeds(QuotaKind::Bytes, bytes)
+            || exceeds(QuotaKind::Files, files.map(|files| files.saturating_add(1)))
+        {
             return Ok(false);
         }
     }
@@ -165,19 +193,33 @@ pub fn is_within_twice(view: &dyn StateReader, directory: InodeId) -> Result<boo
 }
 
 /// Fails with [`Refusal::TrashFull`] if the trash must shrink before `bytes` can be uploaded.
-pub fn check_trash(view: &dyn StateReader, marked: &MarkedDirectories, bytes: u64) -> Result<(), MetadataError> {
+pub fn check_trash(
+    view: &dyn StateReader,
+    marked: &MarkedDirectories,
+    bytes: u64,
+) -> Result<(), MetadataError> {
     for ApplyingQuota { directory, quota, .. } in of_marked(view, marked)? {
         let charges = usage::charges(view, directory)?;
-        check_stored(quota, QuotaUsage::of(usage::of_tree(view, directory)?, charges), charges, bytes.into())?;
+        check_stored(
+            quota,
+            QuotaUsage::of(usage::of_tree(view, directory)?, charges),
+            charges,
+            bytes.into(),
+        )?;
     }
     Ok(())
 }
 
 /// Fails with [`Refusal::TrashFull`] if the caller has overwritten too many bytes in place.
 ///
-/// Overwritten bytes count for the user, not for a directory. Otherwise a user who copies bytes back and forth could block other users.
+/// Overwritten bytes count for the user, not for a directory. Otherwise a user who copies bytes
+/// back and forth could block other users.
 pub fn check_displaced(tx: &Transaction<'_>, file: InodeId) -> Result<(), MetadataError> {
-    let bytes = if tx.request.is_privileged { 0 } else { allotment::of_caller(tx, Resource::DisplacedBytes)? };
+    let bytes = if tx.request.is_privileged {
+        0
+    } else {
+        allotment::of_caller(tx, Resource::DisplacedBytes)?
+    };
     if bytes > DISPLACED_BYTES_ALLOWED {
         let marked = mark::of_inode(&tx.state, file, &inodes::referred(&tx.state, file)?)?;
         let limit = lowest_bytes(&tx.state, &marked)?;
@@ -190,8 +232,14 @@ pub fn check_displaced(tx: &Transaction<'_>, file: InodeId) -> Result<(), Metada
 
 /// Fails if the tree, the discarded bytes and `added_bytes` exceed [`STORED_QUOTAS_MAX`] quotas.
 ///
-/// The tree and `added_bytes` each count as one quota at most. So the check passes again once the excess trash is freed, even if the quota is below the usage.
-fn check_stored(quota: Quota, usage: QuotaUsage, charges: Charges, added_bytes: i128) -> Result<(), Refusal> {
+/// The tree and `added_bytes` each count as one quota at most. So the check passes again once the
+/// excess trash is freed, even if the quota is below the usage.
+fn check_stored(
+    quota: Quota,
+    usage: QuotaUsage,
+    charges: Charges,
+    added_bytes: i128,
+) -> Result<(), Refusal> {
     let Some(limit) = quota.bytes.map(i128::from) else { return Ok(()) };
     let tree_bytes = (usage.used - charges.held).bytes;
     let stored_bytes = charges.discarded_bytes() + tree_bytes.min(limit) + added_bytes.min(limit);
@@ -217,7 +265,10 @@ impl ApplyingQuota {
 }
 
 /// Returns the directories' own quotas, and the user quotas that cover them.
-pub fn of_marked(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<Vec<ApplyingQuota>, StateError> {
+pub fn of_marked(
+    view: &dyn StateReader,
+    marked: &MarkedDirectories,
+) -> Result<Vec<ApplyingQuota>, StateError> {
     let mut quotas = Vec::new();
     for &directory in &marked.0 {
         if let Some(quota) = QUOTAS.get(view, directory)? {
@@ -231,7 +282,10 @@ pub fn of_marked(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<V
 }
 
 /// Returns the lowest limit of bytes that applies below these directories.
-pub fn lowest_bytes(view: &dyn StateReader, marked: &MarkedDirectories) -> Result<Option<u64>, StateError> {
+pub fn lowest_bytes(
+    view: &dyn StateReader,
+    marked: &MarkedDirectories,
+) -> Result<Option<u64>, StateError> {
     Ok(of_marked(view, marked)?.into_iter().filter_map(|applying| applying.quota.bytes).min())
 }
 
@@ -256,7 +310,8 @@ fn check(
         let more_used = change.used.of(kind);
         let more_reserved = change.reserved.of(kind);
 
-        // Check the real usage without credit. An upload may have reserved its space with credit for a file that its commit does not replace after all.
+        // Check the real usage without credit. An upload may have reserved its space with credit
+        // for a file that its commit does not replace after all.
         let overuses = more_used > 0 && used + more_used > limit.into();
         let total = used + more_used + reserved + more_reserved - credit.of(kind);
         let overbooks = more_used + more_reserved > 0 && total > used.max(limit.into());

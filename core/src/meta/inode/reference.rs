@@ -1,6 +1,7 @@
 //! Reads the [references](crate::model::ReferenceKind) of blobs from the state, and names them.
 //!
-//! A blob records only the versions that use it. The kind of each reference depends on where the version's file is now.
+//! A blob records only the versions that use it. The kind of each reference depends on where the
+//! version's file is now.
 
 use super::past_file::{self, PAST_USES_READ_MAX, PastFile};
 use super::requester::Requester;
@@ -10,14 +11,17 @@ use crate::id::{BlobNumber, InodeId, Revision};
 use crate::meta::blob::uses::BlobUsers;
 use crate::meta::cluster::query;
 use crate::meta::record::{
-    BlobRecord, BlobState, InodePlace, InodeRecord, KeptAs, MarkedDirectories, OldVersion, Retention, TrashKey,
-    UploadRecord, VersionId, VersionLayout, VersionRecord,
+    BlobRecord, BlobState, InodePlace, InodeRecord, KeptAs, MarkedDirectories, OldVersion,
+    Retention, TrashKey, UploadRecord, VersionId, VersionLayout, VersionRecord,
 };
 use crate::meta::state::PAST_GIVEN_UP;
-use crate::meta::state::{BLOBS, BUCKETS, CLAIMS, GIVEN_UP, INODES, KEPT_AS, OLD_VERSIONS, SHARES, UPLOADS};
+use crate::meta::state::{
+    BLOBS, BUCKETS, CLAIMS, GIVEN_UP, INODES, KEPT_AS, OLD_VERSIONS, SHARES, UPLOADS,
+};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{
-    BlobReference, FileTarget, ObjectLock, ObjectVersion, ReferenceId, ReferenceKind, ReferenceRole, Right, Rights,
+    BlobReference, FileTarget, ObjectLock, ObjectVersion, ReferenceId, ReferenceKind,
+    ReferenceRole, Right, Rights,
 };
 use crate::name::FileName;
 
@@ -39,21 +43,28 @@ impl ReferenceRecord {
         view: &dyn StateReader,
         VersionId { inode, created }: VersionId,
     ) -> Result<Option<ReferenceRecord>, StateError> {
-        match INODES.get(view, inode)?.filter(|file| file.version().is_some_and(|version| version.created == created)) {
+        match INODES
+            .get(view, inode)?
+            .filter(|file| file.version().is_some_and(|version| version.created == created))
+        {
             Some(file) => Ok(Some(ReferenceRecord::Current(inode, file))),
-            None => Ok(OLD_VERSIONS.get(view, (inode, created))?.map(|old| ReferenceRecord::Old(inode, old))),
+            None => Ok(OLD_VERSIONS
+                .get(view, (inode, created))?
+                .map(|old| ReferenceRecord::Old(inode, old))),
         }
     }
 
     /// Reads a version that is recorded as using a blob, and so must exist.
     pub fn of_user(view: &dyn StateReader, user: VersionId) -> Result<ReferenceRecord, StateError> {
-        Ok(ReferenceRecord::of_version(view, user)?.ok_or_else(|| OLD_VERSIONS.damaged((user.inode, user.created)))?)
+        Ok(ReferenceRecord::of_version(view, user)?
+            .ok_or_else(|| OLD_VERSIONS.damaged((user.inode, user.created)))?)
     }
 
     /// Returns the version, unless this is an upload.
     pub fn version(&self) -> Option<&VersionRecord> {
         match self {
-            ReferenceRecord::Current(_, file) | ReferenceRecord::Past(PastFile { record: file, .. }) => file.version(),
+            ReferenceRecord::Current(_, file)
+            | ReferenceRecord::Past(PastFile { record: file, .. }) => file.version(),
             ReferenceRecord::Old(_, old) => Some(&old.version),
             ReferenceRecord::Upload(..) => None,
         }
@@ -62,7 +73,8 @@ impl ReferenceRecord {
     /// Returns the number of replicas that the reference asks for.
     pub fn copies(&self) -> u8 {
         match self {
-            ReferenceRecord::Current(_, file) | ReferenceRecord::Past(PastFile { record: file, .. }) => {
+            ReferenceRecord::Current(_, file)
+            | ReferenceRecord::Past(PastFile { record: file, .. }) => {
                 file.redundancy().map_or(0, |redundancy| redundancy.copies())
             }
             ReferenceRecord::Old(_, OldVersion { redundancy, .. })
@@ -90,7 +102,8 @@ pub struct FoundReference {
     pub record: ReferenceRecord,
     /// The object that an older version or a part belongs to.
     ///
-    /// Absent if the file is from format level 1 and not indexed yet. It then counts as an older version.
+    /// Absent if the file is from format level 1 and not indexed yet. It then counts as an older
+    /// version.
     pub kept: Option<KeptAs>,
 }
 
@@ -128,11 +141,18 @@ impl FoundReference {
         record: ReferenceRecord,
     ) -> Result<Option<FoundReference>, StateError> {
         let trash_role = |key: TrashKey| {
-            let role = if key.retention == Retention::Brief { ReferenceRole::Displaced } else { ReferenceRole::Trash };
+            let role = if key.retention == Retention::Brief {
+                ReferenceRole::Displaced
+            } else {
+                ReferenceRole::Trash
+            };
             (!grace.is_over(key)).then_some(role)
         };
         let held_role = |inode| -> Result<_, StateError> {
-            Ok(CLAIMS.get(view, inode)?.and_then(|claims| claims.0.into_keys().next()).map(ReferenceRole::Held))
+            Ok(CLAIMS
+                .get(view, inode)?
+                .and_then(|claims| claims.0.into_keys().next())
+                .map(ReferenceRole::Held))
         };
 
         let mut kept = None;
@@ -145,24 +165,32 @@ impl FoundReference {
                 InodePlace::Held(_) => held_role(*inode)?,
                 InodePlace::Trash(key) => match key.retention {
                     Retention::Grace if !grace.is_over(*key) => Some(ReferenceRole::Trash),
-                    Retention::Grace | Retention::Brief | Retention::Purged => held_role(*inode)?.or(trash_role(*key)),
+                    Retention::Grace | Retention::Brief | Retention::Purged => {
+                        held_role(*inode)?.or(trash_role(*key))
+                    }
                     Retention::Expired => None,
                 },
                 InodePlace::Kept(_) => {
                     kept = KEPT_AS.get(view, *inode)?;
                     let version = match file.version() {
-                        Some(version) if version.object.as_ref().is_some_and(|object| object.has_id) => {
+                        Some(version)
+                            if version.object.as_ref().is_some_and(|object| object.has_id) =>
+                        {
                             ObjectVersion::Id(version.created)
                         }
                         _ => ObjectVersion::Null,
                     };
-                    Some(kept.as_ref().map_or(ReferenceRole::OlderVersion(version), |kept| kept.role))
+                    Some(
+                        kept.as_ref()
+                            .map_or(ReferenceRole::OlderVersion(version), |kept| kept.role),
+                    )
                 }
             },
         };
 
         let Some(role) = role else { return Ok(None) };
-        let role = if let ReferenceId::Displaced(..) = id { ReferenceRole::Displaced } else { role };
+        let role =
+            if let ReferenceId::Displaced(..) = id { ReferenceRole::Displaced } else { role };
         Ok(Some(FoundReference { id, role, record, kept }))
     }
 
@@ -174,7 +202,8 @@ impl FoundReference {
         }
 
         let may_be_abandoned = match self.role.kind() {
-            // Abandoning moves an unlocked version to the trash. So an unlocked version outside the trash was restored, and is no longer abandoned.
+            // Abandoning moves an unlocked version to the trash. So an unlocked version outside the
+            // trash was restored, and is no longer abandoned.
             ReferenceKind::File | ReferenceKind::OlderVersion | ReferenceKind::Part => {
                 version.object.as_ref().is_some_and(|object| object.lock != ObjectLock::default())
             }
@@ -185,7 +214,11 @@ impl FoundReference {
     }
 
     /// Returns the rights of `requester` at the reference's current or last location.
-    pub fn rights(&self, view: &dyn StateReader, requester: &Requester) -> Result<Rights, StateError> {
+    pub fn rights(
+        &self,
+        view: &dyn StateReader,
+        requester: &Requester,
+    ) -> Result<Rights, StateError> {
         match &self.record {
             ReferenceRecord::Current(inode, file) => requester.at_first_name(view, *inode, file),
             ReferenceRecord::Old(inode, old) => {
@@ -213,7 +246,8 @@ impl FoundReference {
         };
 
         if let Some(KeptAs { bucket, key, .. }) = &self.kept
-            && let Some(name) = BUCKETS.get(view, *bucket)?.and_then(|info| info.name.directory().join(key).ok())
+            && let Some(name) =
+                BUCKETS.get(view, *bucket)?.and_then(|info| info.name.directory().join(key).ok())
         {
             return Ok(name);
         }
@@ -226,13 +260,17 @@ impl FoundReference {
     }
 
     /// Describes the reference. Its name is only a number if `requester` may not list it.
-    pub fn describe(&self, view: &dyn StateReader, requester: &Requester) -> Result<BlobReference, StateError> {
+    pub fn describe(
+        &self,
+        view: &dyn StateReader,
+        requester: &Requester,
+    ) -> Result<BlobReference, StateError> {
         let may_list = self.rights(view, requester)?.has(Right::List);
         let name = match self.id {
             _ if may_list => self.name(view)?,
-            ReferenceId::Version(inode, _) | ReferenceId::Displaced(inode, _) | ReferenceId::Snapshot(inode, _) => {
-                FileName::of_nameless(inode)
-            }
+            ReferenceId::Version(inode, _)
+            | ReferenceId::Displaced(inode, _)
+            | ReferenceId::Snapshot(inode, _) => FileName::of_nameless(inode),
             ReferenceId::Upload(blob) => FileName::of_upload(blob),
         };
         Ok(BlobReference { name, role: self.role, id: self.id })
@@ -243,24 +281,36 @@ impl FoundReference {
         if let ReferenceRecord::Past(file) = &self.record {
             return file.keeps(view, blob);
         }
-        let Some(version) = self.record.version() else { return Ok(self.id == ReferenceId::Upload(blob)) };
+        let Some(version) = self.record.version() else {
+            return Ok(self.id == ReferenceId::Upload(blob));
+        };
 
         let is_displaced = matches!(self.id, ReferenceId::Displaced(..));
         Ok(match version.layout {
             VersionLayout::Whole(own) => own == blob && !is_displaced,
             VersionLayout::Extents(_) => {
                 // A blob without current bytes belongs only to the reference for displaced bytes.
-                SHARES.get(view, (version.created, blob))?.is_some_and(|share| (share.current == 0) == is_displaced)
+                SHARES
+                    .get(view, (version.created, blob))?
+                    .is_some_and(|share| (share.current == 0) == is_displaced)
             }
         })
     }
 }
 
 /// Joins a file's `number` to the path of the nearest marked directory still in the tree.
-fn number_in(view: &dyn StateReader, marked: &MarkedDirectories, number: FileName) -> Result<FileName, StateError> {
+fn number_in(
+    view: &dyn StateReader,
+    marked: &MarkedDirectories,
+    number: FileName,
+) -> Result<FileName, StateError> {
     for directory in &marked.0 {
-        if let Some(link) = inodes::get(view, *directory)?.as_ref().and_then(InodeRecord::first_link) {
-            return Ok(description::whole_name(view, link)?.join(number.as_bytes()).unwrap_or(number));
+        if let Some(link) =
+            inodes::get(view, *directory)?.as_ref().and_then(InodeRecord::first_link)
+        {
+            return Ok(description::whole_name(view, link)?
+                .join(number.as_bytes())
+                .unwrap_or(number));
         }
     }
     Ok(number)
@@ -272,7 +322,8 @@ pub struct BlobReferences {
     /// True if the blob is an open upload that has not been returned yet.
     is_open: bool,
     users: BlobUsers,
-    /// Up to [`PAST_USES_READ_MAX`] files that use the blob in live extents. Snapshots may read those extents too.
+    /// Up to [`PAST_USES_READ_MAX`] files that use the blob in live extents. Snapshots may read
+    /// those extents too.
     edited: Vec<InodeId>,
     /// The remaining files in snapshots. They are loaded after the last live version.
     past: Option<std::vec::IntoIter<PastFile>>,
@@ -291,17 +342,22 @@ impl BlobReferences {
     }
 
     /// Returns the next unexpired reference, or `None` at the end.
-    pub fn next(&mut self, view: &dyn StateReader, grace: &RemovalGrace) -> Result<Option<FoundReference>, StateError> {
+    pub fn next(
+        &mut self,
+        view: &dyn StateReader,
+        grace: &RemovalGrace,
+    ) -> Result<Option<FoundReference>, StateError> {
         if std::mem::take(&mut self.is_open) {
             return FoundReference::read(view, grace, ReferenceId::Upload(self.blob));
         }
 
         while let Some(user @ VersionId { inode, created }) = self.users.next(view)? {
             let record = ReferenceRecord::of_user(view, user)?;
-            let has_extents =
-                record.version().is_some_and(|version| matches!(version.layout, VersionLayout::Extents(_)));
-            let is_displaced =
-                has_extents && SHARES.get(view, (created, self.blob))?.is_some_and(|share| share.current == 0);
+            let has_extents = record
+                .version()
+                .is_some_and(|version| matches!(version.layout, VersionLayout::Extents(_)));
+            let is_displaced = has_extents
+                && SHARES.get(view, (created, self.blob))?.is_some_and(|share| share.current == 0);
             if has_extents && self.edited.len() < PAST_USES_READ_MAX {
                 self.edited.push(inode);
             }
@@ -326,6 +382,11 @@ impl BlobReferences {
 impl From<PastFile> for FoundReference {
     fn from(file: PastFile) -> FoundReference {
         let id = ReferenceId::Snapshot(file.inode, file.snapshot.number);
-        FoundReference { id, role: ReferenceRole::Snapshot, record: ReferenceRecord::Past(file), kept: None }
+        FoundReference {
+            id,
+            role: ReferenceRole::Snapshot,
+            record: ReferenceRecord::Past(file),
+            kept: None,
+        }
     }
 }

@@ -1,11 +1,15 @@
 //! Finds the rights of a request's sender on directories, inodes and trash items.
 //!
-//! Rights are the union of the grants on a directory and its ancestors. For a nameless file, they come from the current grants on the marked directories that used to be above it. So reusing a path gives no rights on the files that had it before.
+//! Rights are the union of the grants on a directory and its ancestors. For a nameless file, they
+//! come from the current grants on the marked directories that used to be above it. So reusing a
+//! path gives no rights on the files that had it before.
 
 use super::{grants, inodes, mark};
 use crate::id::InodeId;
 use crate::limit::JUDGED_LINKS_MAX;
-use crate::meta::record::{InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem, TrashRecord, UserRecord};
+use crate::meta::record::{
+    InodePlace, InodeRecord, MarkedDirectories, OldVersion, TrashItem, TrashRecord, UserRecord,
+};
 use crate::meta::state::{LINKS, TRASH, Transaction, USERS};
 use crate::meta::table::{StateError, StateReader};
 use crate::model::{ANONYMOUS, EVERYONE, Principal, Right, Rights, UserSettings};
@@ -33,7 +37,11 @@ pub struct Requester {
 
 impl Requester {
     /// Reads a user's groups and settings.
-    pub fn read(view: &dyn StateReader, user: &str, is_privileged: bool) -> Result<Requester, StateError> {
+    pub fn read(
+        view: &dyn StateReader,
+        user: &str,
+        is_privileged: bool,
+    ) -> Result<Requester, StateError> {
         let record = if is_privileged { None } else { USERS.get(view, user.to_owned())? };
         let UserRecord { groups, settings, .. } = record.unwrap_or_default();
         let UserSettings { is_disabled, is_mirror, .. } = *settings;
@@ -42,7 +50,8 @@ impl Requester {
 
     /// Returns the caller of a log entry.
     pub fn of(tx: &Transaction<'_>) -> Result<Requester, StateError> {
-        Ok(Requester::read(&tx.state, &tx.request.user, tx.request.is_privileged)?.signed(tx.request.is_signed))
+        Ok(Requester::read(&tx.state, &tx.request.user, tx.request.is_privileged)?
+            .signed(tx.request.is_signed))
     }
 
     /// Adds the group [`ANONYMOUS`] if the request comes through a gateway.
@@ -60,7 +69,9 @@ impl Requester {
         match principal {
             Principal::User(user) => *user == self.user,
             Principal::Group(_) if self.is_mirror => false,
-            Principal::Group(group) => (group == EVERYONE && self.user != NOBODY) || self.groups.contains(group),
+            Principal::Group(group) => {
+                (group == EVERYONE && self.user != NOBODY) || self.groups.contains(group)
+            }
         }
     }
 
@@ -70,13 +81,22 @@ impl Requester {
     }
 
     /// Returns the rights from the grants on a directory itself.
-    pub fn granted_on(&self, view: &dyn StateReader, directory: InodeId) -> Result<Rights, StateError> {
-        let own_grants = grants::on(view, directory)?.0.into_iter().filter(|(principal, _)| self.is(principal));
+    pub fn granted_on(
+        &self,
+        view: &dyn StateReader,
+        directory: InodeId,
+    ) -> Result<Rights, StateError> {
+        let own_grants =
+            grants::on(view, directory)?.0.into_iter().filter(|(principal, _)| self.is(principal));
         Ok(own_grants.fold(Rights::NONE, |all, (_, rights)| all | rights))
     }
 
     /// Returns the rights in a directory of the tree.
-    pub fn in_directory(&self, view: &dyn StateReader, directory: InodeId) -> Result<Rights, StateError> {
+    pub fn in_directory(
+        &self,
+        view: &dyn StateReader,
+        directory: InodeId,
+    ) -> Result<Rights, StateError> {
         if self.is_privileged {
             return Ok(Rights::ALL);
         }
@@ -90,8 +110,13 @@ impl Requester {
 
     /// Returns the rights on a file that used to be below these marked directories.
     ///
-    /// Directories in the trash give no rights, because their grants can no longer be changed. Grants on the root always apply, even if it was not marked at the time.
-    pub fn below(&self, view: &dyn StateReader, marked: &MarkedDirectories) -> Result<Rights, StateError> {
+    /// Directories in the trash give no rights, because their grants can no longer be changed.
+    /// Grants on the root always apply, even if it was not marked at the time.
+    pub fn below(
+        &self,
+        view: &dyn StateReader,
+        marked: &MarkedDirectories,
+    ) -> Result<Rights, StateError> {
         if self.is_privileged {
             return Ok(Rights::ALL);
         }
@@ -141,7 +166,8 @@ impl Requester {
 
         let key = |directory| (id, InodeId(directory), NameBytes::default());
         let links = LINKS.range(key(0)..key(u64::MAX)).keys(view, JUDGED_LINKS_MAX)?;
-        let directories: BTreeSet<InodeId> = links.into_iter().map(|(_, directory, _)| directory).collect();
+        let directories: BTreeSet<InodeId> =
+            links.into_iter().map(|(_, directory, _)| directory).collect();
 
         let mut rights = Rights::NONE;
         for directory in directories {
@@ -151,7 +177,11 @@ impl Requester {
     }
 
     /// Returns the rights at the location where an old version was replaced.
-    pub fn on_old_version(&self, view: &dyn StateReader, old: &OldVersion) -> Result<Rights, StateError> {
+    pub fn on_old_version(
+        &self,
+        view: &dyn StateReader,
+        old: &OldVersion,
+    ) -> Result<Rights, StateError> {
         self.below(view, &TRASH.referred(view, old.trash)?.marked)
     }
 
@@ -164,7 +194,8 @@ impl Requester {
             return Ok(true);
         }
 
-        // A removed name is shown with its file's current state, so the requester also needs a right where the file is now.
+        // A removed name is shown with its file's current state, so the requester also needs a
+        // right where the file is now.
         let TrashItem::Entry(target) = item.item else { return Ok(true) };
         let Some(record) = inodes::get(view, target.inode())? else { return Ok(true) };
         Ok(!self.at_first_name(view, target.inode(), &record)?.is_empty())

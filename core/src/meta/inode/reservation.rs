@@ -14,7 +14,10 @@ use std::ops::Range;
 const IDS_PER_WORD: u64 = u64::BITS as u64;
 
 /// Reserves the next ids for the caller. At the limit, this ends its oldest reservation.
-pub fn reserve(tx: &mut Transaction<'_>, _: &ReserveInodes) -> Result<Range<InodeId>, MetadataError> {
+pub fn reserve(
+    tx: &mut Transaction<'_>,
+    _: &ReserveInodes,
+) -> Result<Range<InodeId>, MetadataError> {
     let user = tx.request.user.clone();
     if allotment::of_caller(tx, Resource::InodeReservations)? >= INODE_RESERVATIONS_MAX {
         let mut keys = INODE_RESERVATIONS.range((user.clone(), InodeId(0))..).keys(&tx.state, 1)?;
@@ -33,7 +36,10 @@ pub fn reserve(tx: &mut Transaction<'_>, _: &ReserveInodes) -> Result<Range<Inod
 }
 
 /// Returns the id for a new file: `requested_id`, which must be reserved, or else a fresh id.
-pub fn use_id(tx: &mut Transaction<'_>, requested_id: Option<InodeId>) -> Result<InodeId, MetadataError> {
+pub fn use_id(
+    tx: &mut Transaction<'_>,
+    requested_id: Option<InodeId>,
+) -> Result<InodeId, MetadataError> {
     let Some(id) = requested_id else { return Ok(tx.draw_inode()) };
 
     let key = key_of(&tx.request.user, id);
@@ -41,7 +47,10 @@ pub fn use_id(tx: &mut Transaction<'_>, requested_id: Option<InodeId>) -> Result
     let word = (position / IDS_PER_WORD) as usize;
     let bit = 1 << (position % IDS_PER_WORD);
     let is_free = |record: &InodeReservation| record.used[word] & bit == 0;
-    let mut record = tx.get(INODE_RESERVATIONS, key.clone())?.filter(is_free).ok_or(Refusal::InodeNotReserved)?;
+    let mut record = tx
+        .get(INODE_RESERVATIONS, key.clone())?
+        .filter(is_free)
+        .ok_or(Refusal::InodeNotReserved)?;
 
     // Mark the id as used, and end the reservation with its last id.
     record.used[word] |= bit;

@@ -1,6 +1,8 @@
 //! Object lock: decides whether a retention or a legal hold protects a version.
 //!
-//! A retention ends only when two clocks agree: the caller's clock has reached the end date, and the retention's full length has passed in cluster time. Cluster time does not jump, and the time that recoveries skip does not count.
+//! A retention ends only when two clocks agree: the caller's clock has reached the end date, and
+//! the retention's full length has passed in cluster time. Cluster time does not jump, and the time
+//! that recoveries skip does not count.
 
 use super::trash::RemovalGrace;
 use crate::format::Behaviour;
@@ -29,7 +31,8 @@ fn in_force(
         return Ok(None);
     }
 
-    let is_in_force = WallTime::from(tx.request.time) < retention.until || remaining_ms(tx, object)? > 0;
+    let is_in_force =
+        WallTime::from(tx.request.time) < retention.until || remaining_ms(tx, object)? > 0;
     Ok(is_in_force.then_some(retention))
 }
 
@@ -41,8 +44,11 @@ pub fn check_unlocked(
     file: &InodeRecord,
     bypasses_governance: bool,
 ) -> Result<(), MetadataError> {
-    let Some(object) = file.version().and_then(|version| version.object.as_deref()) else { return Ok(()) };
-    let is_locked = object.lock.legal_hold == Some(true) || in_force(tx, object, bypasses_governance)?.is_some();
+    let Some(object) = file.version().and_then(|version| version.object.as_deref()) else {
+        return Ok(());
+    };
+    let is_locked = object.lock.legal_hold == Some(true)
+        || in_force(tx, object, bypasses_governance)?.is_some();
     if is_locked { Err(BucketRefusal::Locked.into()) } else { Ok(()) }
 }
 
@@ -53,9 +59,11 @@ pub fn set(
     retention: Option<ObjectRetention>,
     bypasses_governance: bool,
 ) -> Result<(), MetadataError> {
-    let mut length_ms = retention.map_or(0, |new| new.until.0.saturating_sub(WallTime::from(tx.request.time).0));
+    let mut length_ms =
+        retention.map_or(0, |new| new.until.0.saturating_sub(WallTime::from(tx.request.time).0));
     if let Some(old) = in_force(tx, object, bypasses_governance)? {
-        let is_extension = retention.is_some_and(|new| new.mode == old.mode && new.until >= old.until);
+        let is_extension =
+            retention.is_some_and(|new| new.mode == old.mode && new.until >= old.until);
         if !is_extension {
             return Err(BucketRefusal::Locked.into());
         }
@@ -68,15 +76,25 @@ pub fn set(
 }
 
 /// Fails with [`BucketRefusal::LockNotAllowed`] if a lock exceeds the bucket's limit.
-pub fn check_allowed(tx: &Transaction<'_>, bucket: &BucketInfo, lock: ObjectLock) -> Result<(), MetadataError> {
-    let length_ms = lock.retention.map_or(0, |new| new.until.0.saturating_sub(WallTime::from(tx.request.time).0));
+pub fn check_allowed(
+    tx: &Transaction<'_>,
+    bucket: &BucketInfo,
+    lock: ObjectLock,
+) -> Result<(), MetadataError> {
+    let length_ms = lock
+        .retention
+        .map_or(0, |new| new.until.0.saturating_sub(WallTime::from(tx.request.time).0));
     // A legal hold counts as one day, so only a limit of zero forbids it.
     let legal_hold_days = u64::from(lock.legal_hold == Some(true));
     check_days(tx, bucket, length_ms.div_ceil(DAY_MS).max(legal_hold_days))
 }
 
 /// Like [`check_allowed`], for a retention that lasts `days`.
-pub fn check_days(tx: &Transaction<'_>, bucket: &BucketInfo, days: u64) -> Result<(), MetadataError> {
+pub fn check_days(
+    tx: &Transaction<'_>,
+    bucket: &BucketInfo,
+    days: u64,
+) -> Result<(), MetadataError> {
     if days == 0 || tx.request.is_privileged {
         return Ok(());
     }
@@ -84,7 +102,10 @@ pub fn check_days(tx: &Transaction<'_>, bucket: &BucketInfo, days: u64) -> Resul
 
     let is_unlimited = days_max >= RETENTION_DAYS_MAX;
     if days > days_max && !is_unlimited {
-        return Err(BucketRefusal::LockNotAllowed { days: u32::try_from(days_max).unwrap_or(u32::MAX) }.into());
+        return Err(BucketRefusal::LockNotAllowed {
+            days: u32::try_from(days_max).unwrap_or(u32::MAX),
+        }
+        .into());
     }
     Ok(())
 }
@@ -110,17 +131,23 @@ pub fn start(
     requested_lock: ObjectLock,
 ) -> Result<(), MetadataError> {
     let Some(bucket @ &BucketInfo { locking: Some(locking), .. }) = bucket else {
-        return if requested_lock == ObjectLock::default() { Ok(()) } else { Err(BucketRefusal::NoLocking.into()) };
+        return if requested_lock == ObjectLock::default() {
+            Ok(())
+        } else {
+            Err(BucketRefusal::NoLocking.into())
+        };
     };
     check_allowed(tx, bucket, requested_lock)?;
 
-    // Cap the default retention at the bucket's limit, which may have been lowered since the default was set.
+    // Cap the default retention at the bucket's limit, which may have been lowered since the
+    // default was set.
     let now = WallTime::from(tx.request.time);
     let days_max = tx.get(LOCK_LIMITS, bucket.directory)?.unwrap_or(u64::MAX);
     let default_retention = match locking.default {
-        Some((mode, period)) if days_max > 0 => {
-            Some(ObjectRetention { mode, until: WallTime(now.0 + period.days().min(days_max) * DAY_MS) })
-        }
+        Some((mode, period)) if days_max > 0 => Some(ObjectRetention {
+            mode,
+            until: WallTime(now.0 + period.days().min(days_max) * DAY_MS),
+        }),
         _ => None,
     };
 

@@ -1,11 +1,14 @@
 //! The trash, which keeps removed names and old versions for a while.
 //!
-//! It lets running downloads finish, and lets users restore deleted files. Repair maintains an item's replicas until the item expires.
+//! It lets running downloads finish, and lets users restore deleted files. Repair maintains an
+//! item's replicas until the item expires.
 
 use super::description;
 use crate::limit::{DISPLACED_KEPT_MS, PURGE_DELAY_MS};
 use crate::meta::cluster::query;
-use crate::meta::record::{Amount, Charges, EntryTarget, Link, Retention, TrashItem, TrashKey, TrashRecord};
+use crate::meta::record::{
+    Amount, Charges, EntryTarget, Link, Retention, TrashItem, TrashKey, TrashRecord,
+};
 use crate::meta::state::{CLUSTER, REMOVED, TRASH, TRASH_BELOW, Transaction};
 use crate::meta::table::{StateError, StateReader};
 use crate::name::NameBytes;
@@ -61,7 +64,11 @@ pub fn take(tx: &mut Transaction<'_>, key: TrashKey) -> Result<TrashRecord, Stat
 }
 
 /// Updates an item's stored bytes and its charges. Does nothing if [`take`] removed the item.
-pub fn set_bytes(tx: &mut Transaction<'_>, key: TrashKey, stored_bytes: u64) -> Result<(), StateError> {
+pub fn set_bytes(
+    tx: &mut Transaction<'_>,
+    key: TrashKey,
+    stored_bytes: u64,
+) -> Result<(), StateError> {
     let Some(old) = TRASH.get(&tx.state, key)? else { return Ok(()) };
     if old.stored_bytes == stored_bytes {
         return Ok(());
@@ -82,7 +89,11 @@ fn can_purge(key: TrashKey) -> bool {
 fn charges(key: TrashKey, record: &TrashRecord) -> Charges {
     let amount = Amount::file(record.stored_bytes);
     let none = Charges::default();
-    if can_purge(key) { Charges { trash: amount, ..none } } else { Charges { purged: amount, ..none } }
+    if can_purge(key) {
+        Charges { trash: amount, ..none }
+    } else {
+        Charges { purged: amount, ..none }
+    }
 }
 
 /// Computes the age and the expiry of trash items at one point in cluster time.
@@ -99,7 +110,8 @@ impl RemovalGrace {
     /// Reads the grace period from the cluster's settings. `now` is the current cluster time.
     pub fn read(view: &dyn StateReader, now: ClusterTime) -> Result<RemovalGrace, StateError> {
         let cluster = CLUSTER.get(view, ())?;
-        let (skipped, settings) = cluster.map(|cluster| (cluster.skipped_time, cluster.settings)).unwrap_or_default();
+        let (skipped, settings) =
+            cluster.map(|cluster| (cluster.skipped_time, cluster.settings)).unwrap_or_default();
         Ok(RemovalGrace { now, skipped, length: Duration::from_millis(settings.delete_grace_ms) })
     }
 
@@ -130,7 +142,11 @@ impl RemovalGrace {
 /// Returns true if an item has expired at `now`, which defaults to the stored cluster time.
 ///
 /// A transaction passes its own time, because it has not stored that time yet.
-pub fn has_expired(view: &dyn StateReader, now: Option<ClusterTime>, key: TrashKey) -> Result<bool, StateError> {
+pub fn has_expired(
+    view: &dyn StateReader,
+    now: Option<ClusterTime>,
+    key: TrashKey,
+) -> Result<bool, StateError> {
     let now = match now {
         Some(now) => now,
         None => query::time(view)?,
@@ -142,7 +158,11 @@ pub fn has_expired(view: &dyn StateReader, now: Option<ClusterTime>, key: TrashK
 const REMOVALS_SEARCHED: usize = 16;
 
 /// Finds the trash item that was created when `file` lost the name `link`.
-pub fn removal_of(tx: &Transaction<'_>, link: &Link, file: EntryTarget) -> Result<Option<TrashKey>, StateError> {
+pub fn removal_of(
+    tx: &Transaction<'_>,
+    link: &Link,
+    file: EntryTarget,
+) -> Result<Option<TrashKey>, StateError> {
     let name = NameBytes::from(&description::whole_name(&tx.state, link)?);
     let removals = REMOVED.range((name.clone(), Reverse(u64::MAX))..=(name, Reverse(0)));
 

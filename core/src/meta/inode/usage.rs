@@ -1,12 +1,16 @@
 //! Maintains the usage totals of directories.
 //!
-//! Each write of an inode or a link adds a difference to the transaction's [`UsageChanges`]. When the transaction ends, [`write()`] propagates the differences up the tree and writes each total once. A move therefore updates only the ancestors of its source and its destination, however large the moved tree is.
+//! Each write of an inode or a link adds a difference to the transaction's [`UsageChanges`]. When
+//! the transaction ends, [`write()`] propagates the differences up the tree and writes each total
+//! once. A move therefore updates only the ancestors of its source and its destination, however
+//! large the moved tree is.
 
 use super::{account, inodes, trash};
 use crate::id::InodeId;
 use crate::limit::DEPTH_MAX;
 use crate::meta::record::{
-    Amount, ChargeRecord, Charges, InodeBody, InodePlace, InodeRecord, Link, MarkedDirectories, TreeUsage,
+    Amount, ChargeRecord, Charges, InodeBody, InodePlace, InodeRecord, Link, MarkedDirectories,
+    TreeUsage,
 };
 use crate::meta::state::{
     CHARGES, EXCESS_TRASH, INODES, LINKS, QUOTAS, SUBDIRECTORIES, Transaction, USAGE, UsageChanges,
@@ -33,7 +37,11 @@ impl Add for QuotaUsage {
 
     fn add(self, other: QuotaUsage) -> QuotaUsage {
         let unused_bytes = self.unused_bytes + other.unused_bytes;
-        QuotaUsage { used: self.used + other.used, reserved: self.reserved + other.reserved, unused_bytes }
+        QuotaUsage {
+            used: self.used + other.used,
+            reserved: self.reserved + other.reserved,
+            unused_bytes,
+        }
     }
 }
 
@@ -41,7 +49,11 @@ impl Sub for QuotaUsage {
     type Output = QuotaUsage;
 
     fn sub(self, other: QuotaUsage) -> QuotaUsage {
-        self + QuotaUsage { used: -other.used, reserved: -other.reserved, unused_bytes: -other.unused_bytes }
+        self + QuotaUsage {
+            used: -other.used,
+            reserved: -other.reserved,
+            unused_bytes: -other.unused_bytes,
+        }
     }
 }
 
@@ -112,7 +124,9 @@ pub fn handle_inode(
             InodePlace::Held(marked) | InodePlace::Kept(marked) => {
                 tx.usage.charge(marked, if is_new { held } else { -held })
             }
-            InodePlace::Trash(key) => trash::set_bytes(tx, *key, if is_new { file.stored_bytes() } else { 0 })?,
+            InodePlace::Trash(key) => {
+                trash::set_bytes(tx, *key, if is_new { file.stored_bytes() } else { 0 })?
+            }
             InodePlace::Root => return Err(INODES.damaged(id).into()),
         }
     }
@@ -126,18 +140,22 @@ fn handle_directory(
     old: Option<&InodeRecord>,
     new: Option<&InodeRecord>,
 ) -> Result<(), StateError> {
-    if new.is_none() && old.and_then(InodeRecord::directory).is_some_and(|state| state.marks.has_quota) {
+    if new.is_none()
+        && old.and_then(InodeRecord::directory).is_some_and(|state| state.marks.has_quota)
+    {
         set_quota(tx, id, Quota::default());
     }
 
-    let parent_and_usage = |record: &InodeRecord| Some((record.first_link()?.directory, of_inode(record)));
+    let parent_and_usage =
+        |record: &InodeRecord| Some((record.first_link()?.directory, of_inode(record)));
     let old = old.and_then(parent_and_usage);
     let new = new.and_then(parent_and_usage);
     if old == new {
         return Ok(());
     }
 
-    // The stored total excludes this transaction's pending differences. `write` adds them to the directory's new ancestors.
+    // The stored total excludes this transaction's pending differences. `write` adds them to the
+    // directory's new ancestors.
     let subtree_usage = of_tree(&tx.state, id)?;
     if let Some((parent, own_usage)) = old {
         tx.usage.add_below(parent, -(own_usage + subtree_usage));
@@ -147,7 +165,8 @@ fn handle_directory(
         tx.usage.add_below(parent, own_usage + subtree_usage);
         tx.put(SUBDIRECTORIES, (parent, id), &());
     } else if tx.usage.trees.remove(&id).is_some() {
-        // Drop the removed directory's pending differences together with its total. They cancel each other, and the total was already subtracted from the parent.
+        // Drop the removed directory's pending differences together with its total. They cancel
+        // each other, and the total was already subtracted from the parent.
         tx.delete(USAGE, id);
     }
     Ok(())
@@ -184,9 +203,12 @@ pub fn set_quota(tx: &mut Transaction<'_>, directory: InodeId, quota: Quota) {
     tx.usage.charges.entry(directory).or_default();
 }
 
-/// Returns true if a directory has more items or bytes in the trash than its quota allows in the tree.
+/// Returns true if a directory has more items or bytes in the trash than its quota allows in the
+/// tree.
 pub fn has_excess_trash(quota: Option<Quota>, trash: Amount) -> bool {
-    let exceeds = |kind| quota.and_then(|quota| quota.limit(kind)).is_some_and(|limit| trash.of(kind) > limit.into());
+    let exceeds = |kind| {
+        quota.and_then(|quota| quota.limit(kind)).is_some_and(|limit| trash.of(kind) > limit.into())
+    };
     QuotaKind::ALL.into_iter().any(exceeds)
 }
 
@@ -210,7 +232,8 @@ pub fn write(tx: &mut Transaction<'_>) -> Result<BTreeMap<InodeId, QuotaUsage>, 
         }
 
         if ancestor.is_marked && account::lowest_limits(&tx.state, directory)?.is_some() {
-            quota_changes.insert(directory, QuotaUsage::of(ancestor.difference, Charges::default()));
+            quota_changes
+                .insert(directory, QuotaUsage::of(ancestor.difference, Charges::default()));
         }
     }
 
@@ -266,7 +289,9 @@ fn add_up(
     differences: BTreeMap<InodeId, TreeUsage>,
 ) -> Result<BTreeMap<InodeId, Ancestor>, StateError> {
     let mut ancestors = BTreeMap::<InodeId, Ancestor>::new();
-    for (start, difference) in differences.into_iter().filter(|(_, difference)| *difference != TreeUsage::default()) {
+    for (start, difference) in
+        differences.into_iter().filter(|(_, difference)| *difference != TreeUsage::default())
+    {
         let mut next = Some(start);
         let mut levels = 0..=DEPTH_MAX;
         while let Some(directory) = next {
@@ -278,7 +303,11 @@ fn add_up(
                 Entry::Vacant(vacant) => {
                     let (record, state) = inodes::referred_directory(view, directory)?;
                     let parent = record.first_link().map(|link| link.directory);
-                    vacant.insert(Ancestor { parent, is_marked: state.marks.any(), difference: TreeUsage::default() })
+                    vacant.insert(Ancestor {
+                        parent,
+                        is_marked: state.marks.any(),
+                        difference: TreeUsage::default(),
+                    })
                 }
             };
 

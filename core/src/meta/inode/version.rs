@@ -6,8 +6,8 @@ use super::{description, inodes, mark, trash};
 use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId, Revision};
 use crate::meta::record::{
-    ChangeId, InodeBody, InodeRecord, OldVersion, Retention, TrashItem, TrashOrigin, TrashRecord, VersionId,
-    VersionRecord,
+    ChangeId, InodeBody, InodeRecord, OldVersion, Retention, TrashItem, TrashOrigin, TrashRecord,
+    VersionId, VersionRecord,
 };
 use crate::meta::state::{CHANGES, OLD_REVISIONS, OLD_VERSIONS, Transaction};
 use crate::meta::table::{StateError, StateReader};
@@ -20,7 +20,8 @@ use std::cmp::Reverse;
 pub struct FoundVersion {
     pub version: VersionRecord,
     pub redundancy: Redundancy,
-    /// The first commit that a reader must undo to see the revision. `None` for the version's latest revision.
+    /// The first commit that a reader must undo to see the revision. `None` for the version's
+    /// latest revision.
     pub undone: Option<CommitNumber>,
     /// The snapshot to read the extents from. `None` for the live extents.
     pub snapshot: Option<Snapshot>,
@@ -28,7 +29,9 @@ pub struct FoundVersion {
 
 /// Makes `version` a file's current version, and returns the new body for its inode.
 ///
-/// This is the only function that sets a version. If the previous record `old` has a different version, that version moves to the trash. It stays there for the grace period if `is_overwritten`, and otherwise just long enough for readers to finish.
+/// This is the only function that sets a version. If the previous record `old` has a different
+/// version, that version moves to the trash. It stays there for the grace period if
+/// `is_overwritten`, and otherwise just long enough for readers to finish.
 pub fn set(
     tx: &mut Transaction<'_>,
     inode: InodeId,
@@ -37,19 +40,25 @@ pub fn set(
     redundancy: Redundancy,
     is_overwritten: bool,
 ) -> Result<InodeBody, StateError> {
-    if let Some(old @ InodeRecord { body: InodeBody::File(displaced, old_redundancy), attributes, .. }) = old
+    if let Some(
+        old @ InodeRecord { body: InodeBody::File(displaced, old_redundancy), attributes, .. },
+    ) = old
         && displaced.created != version.created
     {
         let item = TrashItem::Version(displaced.id(inode));
         let marked = mark::of_inode(&tx.state, inode, old)?;
-        let mut record = TrashRecord { item, origin: None, marked, stored_bytes: old.stored_bytes() };
+        let mut record =
+            TrashRecord { item, origin: None, marked, stored_bytes: old.stored_bytes() };
         if is_overwritten
             && displaced.size > 0
             && let Some(link) = old.first_link()
         {
             let name = description::whole_name(&tx.state, link)?;
-            record.origin =
-                Some(TrashOrigin { name, reason: RemovalReason::Overwritten, operation: tx.request.operation });
+            record.origin = Some(TrashOrigin {
+                name,
+                reason: RemovalReason::Overwritten,
+                operation: tx.request.operation,
+            });
         }
         let retention = if record.origin.is_some() { Retention::Grace } else { Retention::Brief };
         let trash = trash::add(tx, retention, &record);
@@ -64,14 +73,19 @@ pub fn set(
         };
         tx.put(OLD_VERSIONS, (inode, displaced.created), &old_version);
         tx.put(OLD_REVISIONS, (inode, displaced.commit, Reverse(displaced.created)), &());
-        tx.counters.removed_bytes = tx.counters.removed_bytes.wrapping_add(displaced.removed_bytes());
+        tx.counters.removed_bytes =
+            tx.counters.removed_bytes.wrapping_add(displaced.removed_bytes());
     }
 
     Ok(InodeBody::File(version, redundancy))
 }
 
 /// Deletes an old version's record. The caller must first remove its extents and its trash item.
-pub fn delete_old(tx: &mut Transaction<'_>, VersionId { inode, created }: VersionId, version: &VersionRecord) {
+pub fn delete_old(
+    tx: &mut Transaction<'_>,
+    VersionId { inode, created }: VersionId,
+    version: &VersionRecord,
+) {
     tx.delete(OLD_VERSIONS, (inode, created));
     tx.delete(OLD_REVISIONS, (inode, version.commit, Reverse(created)));
     tx.counters.removed_bytes = tx.counters.removed_bytes.wrapping_sub(version.removed_bytes());
@@ -79,7 +93,8 @@ pub fn delete_old(tx: &mut Transaction<'_>, VersionId { inode, created }: Versio
 
 /// Finds the version that contains a revision, if the revision is still readable.
 ///
-/// Searches the snapshots, the current version, the old versions, and finally the recent in-place changes. A transaction passes its cluster time as `now`.
+/// Searches the snapshots, the current version, the old versions, and finally the recent in-place
+/// changes. A transaction passes its cluster time as `now`.
 pub fn find(
     view: &dyn StateReader,
     now: Option<ClusterTime>,
@@ -88,7 +103,12 @@ pub fn find(
     if let Some(PastFile { snapshot, record, .. }) = PastFile::of_revision(view, revision)?
         && let InodeBody::File(version, redundancy) = record.body
     {
-        return Ok(Some(FoundVersion { version, redundancy, undone: None, snapshot: Some(snapshot) }));
+        return Ok(Some(FoundVersion {
+            version,
+            redundancy,
+            undone: None,
+            snapshot: Some(snapshot),
+        }));
     }
 
     let current = match inodes::usable(view, now, inode)?.map(|record| record.body) {
@@ -113,7 +133,10 @@ pub fn find(
 
     // Look for an in-place change that replaced the revision. Readers can undo it.
     let key = |number| ChangeId { inode, before: commit, commit: Reverse(CommitNumber(number)) };
-    let Some((change_id, change)) = CHANGES.range(key(u64::MAX)..=key(0)).rows(view, 1)?.pop() else { return Ok(None) };
+    let Some((change_id, change)) = CHANGES.range(key(u64::MAX)..=key(0)).rows(view, 1)?.pop()
+    else {
+        return Ok(None);
+    };
 
     // Changes expire in order, so if this one can still be undone, all later ones can too.
     if trash::has_expired(view, now, change.trash)? {

@@ -63,14 +63,20 @@ impl Command {
             | Command::SetBucketOwner(_)
             | Command::RemoveUser(_)
             | Command::SetMembership(_) => Ok(access.require_admin().map(|()| Permit::ALL)?),
-            // These need no rights: sessions and reservations are tied to the user who created them.
-            Command::Tick(_) | Command::ReserveInodes(_) | Command::OpenSession(_) | Command::EndSession(_) => {
-                Ok(Permit::ALL)
-            }
+            // These need no rights: sessions and reservations are tied to the user who created
+            // them.
+            Command::Tick(_)
+            | Command::ReserveInodes(_)
+            | Command::OpenSession(_)
+            | Command::EndSession(_) => Ok(Permit::ALL),
             // This command affects only the caller's own key.
             Command::SetKeyHost(_) => Ok(Permit::ALL),
-            Command::CreateUpload(create) => access.may_open(create.nonce, &create.target, create.replication),
-            Command::TakeOverUpload(resume) => access.may_open(resume.nonce, &resume.target, resume.replication),
+            Command::CreateUpload(create) => {
+                access.may_open(create.nonce, &create.target, create.replication)
+            }
+            Command::TakeOverUpload(resume) => {
+                access.may_open(resume.nonce, &resume.target, resume.replication)
+            }
             Command::PlaceGroup(place) => access.may_continue(place.nonce),
             Command::AbortUpload(abort) => access.may_abort(abort),
             Command::CheckedCommit(commit) => access.may_commit(commit),
@@ -78,7 +84,9 @@ impl Command {
             Command::DeleteFiles(delete) => access.may_delete(delete),
             Command::MoveName(request) => access.may_move(request),
             Command::ExchangeNames(request) => access.may_exchange(request),
-            Command::MakeDirectory(make) => access.require(&FileTarget::Path(make.path.clone()), Right::Write),
+            Command::MakeDirectory(make) => {
+                access.require(&FileTarget::Path(make.path.clone()), Right::Write)
+            }
             Command::RemoveDirectory(request) => access.may_remove(request),
             Command::MakeLink(request) => access.may_link(request),
             Command::SetAttributes(set) => access.require(&set.target, Right::Write),
@@ -91,9 +99,13 @@ impl Command {
             Command::PrepareSnapshots(request) => access.may_take_snapshots(&request.directory),
             Command::CreateSnapshot(request) => access.may_take_snapshots(&request.directory),
             Command::ChangeSnapshot(request) => access.may_change_snapshot(request),
-            Command::TakeMirrorSnapshot(request) => access.require(&request.directory, Right::List | Right::Read),
+            Command::TakeMirrorSnapshot(request) => {
+                access.require(&request.directory, Right::List | Right::Read)
+            }
             Command::AdvanceMirror(request) => access.require(&request.directory, Right::Write),
-            Command::SetMirroredFacts(request) => access.require(&FileTarget::Inode(request.inode), Right::Write),
+            Command::SetMirroredFacts(request) => {
+                access.require(&FileTarget::Inode(request.inode), Right::Write)
+            }
             Command::ChangeGrant(change) => access.require(&change.directory, Right::Manage),
             Command::SetQuota(set) => access.require_on_parent(&set.target, Right::Manage),
             Command::AddAccessKey(add) => access.may_add_key(&add.record.info),
@@ -117,7 +129,8 @@ impl Proposal {
     /// This keeps anonymous requests, which anyone can send, from filling the log.
     ///
     /// # Errors
-    /// Returns the refusal that the log entry would get for a missing right. A retry of an executed request needs no rights.
+    /// Returns the refusal that the log entry would get for a missing right. A retry of an executed
+    /// request needs no rights.
     pub fn check(&self, access: &Access<'_>) -> Result<(), MetadataError> {
         if let Some(key) = self.request
             && request::was_executed(access.view, key)?
@@ -132,14 +145,17 @@ impl Proposal {
 impl Outcome {
     /// Removes the details that the caller may not see.
     ///
-    /// The results of moves and links stay unchanged: they contain only names from the request, and their caller may read the files.
+    /// The results of moves and links stay unchanged: they contain only names from the request, and
+    /// their caller may read the files.
     pub(super) fn conceal(mut self, permit: Permit) -> Outcome {
         match &mut self {
             Outcome::CheckedCommit(committed) => permit.conceal_file(&mut committed.file),
             Outcome::DeleteFile(file) => permit.conceal_file(file),
             Outcome::MakeDirectory(directory) => permit.conceal_directory(directory),
             Outcome::SetAttributes(entry) | Outcome::ChangeOwner(entry) => permit.conceal(entry),
-            Outcome::SetClaim(ClaimOutcome::Granted(file)) if permit.rights.is_empty() => *file = None,
+            Outcome::SetClaim(ClaimOutcome::Granted(file)) if permit.rights.is_empty() => {
+                *file = None
+            }
             Outcome::SetClaim(ClaimOutcome::Granted(Some(file))) => permit.conceal_file(file),
             _ => {}
         }

@@ -1,10 +1,14 @@
 //! All commands of the Raft log, in one table.
 //!
-//! Each row lists how often the command may take effect, its type, its result type, and the function that executes it. A `once` command needs a request key, so it is proposed as a [`Once`]. A `repeatable` command is either idempotent or internal to the leader.
+//! Each row lists how often the command may take effect, its type, its result type, and the
+//! function that executes it. A `once` command needs a request key, so it is proposed as a
+//! [`Once`]. A `repeatable` command is either idempotent or internal to the leader.
 //!
-//! The row order defines the format of the log and of stored results, so released rows never change. Add new rows under a new [`FormatLevel`] heading, before the trial level.
+//! The row order defines the format of the log and of stored results, so released rows never
+//! change. Add new rows under a new [`FormatLevel`] heading, before the trial level.
 //!
-//! Only the results of `once` commands are stored. Neither these results nor any command may contain a type from [`wire`](crate::wire).
+//! Only the results of `once` commands are stored. Neither these results nor any command may
+//! contain a type from [`wire`](crate::wire).
 
 use crate::format::{Behaviour, FormatLevel};
 use crate::id::{Incarnation, InodeId, KeyId, NodeId, SessionId};
@@ -53,22 +57,28 @@ use crate::meta::upkeep::reclaim::ReclaimSpace;
 use crate::meta::upkeep::recovery::DiscardChunks;
 use crate::meta::upkeep::{reclaim, recovery};
 use crate::model::{
-    AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey, BucketInfo, ChangeBucket, ChangeGrant, ChangeObject,
-    ChangeOwner, ChangeSettings, ChangedGrant, ChangedGrants, ChangedQuota, ChangedReplication, Commit, CommitTarget,
-    Committed, CompleteMultipart, CreateBucket, CreateMultipart, DeleteFile, DeleteFiles, DeleteObjects,
-    DeletionResult, DirectoryInfo, EndSession, EventPlace, ExchangeNames, ExcuseMembers, FileInfo, GivenUp, Home,
-    ImportKeySecret, KeySecret, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName, MultipartId, ObjectVersion,
-    OpenSession, PrivateKey, Purge, Purged, PutDirectory, RaiseLevel, RemoveBucket, RemoveDirectory, RemoveHost,
-    RemoveUser, RequestKey, ReserveInodes, RevokeAccessKey, RevokeInvitation, RevokeIssuers, Revoked, SetAttributes,
-    SetBucketLimit, SetClaim, SetIssuer, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota, SetReferenceCopies,
-    SetReplication, SkipRevocationLists, StoredObject,
-};
-use crate::model::{AdvanceMirror, ChangeMirror, MirrorGoal, OrderOutcome, SetMirroredFacts, TakeMirrorSnapshot};
-use crate::model::{
-    ChangeSnapshot, CreateSnapshot, PrepareSnapshots, RootReadiness, SetSnapshotSchedule, SnapshotInfo,
+    AbortMultipart, AbortUpload, AccessKeyInfo, AddUser, AdmitKey, BucketInfo, ChangeBucket,
+    ChangeGrant, ChangeObject, ChangeOwner, ChangeSettings, ChangedGrant, ChangedGrants,
+    ChangedQuota, ChangedReplication, Commit, CommitTarget, Committed, CompleteMultipart,
+    CreateBucket, CreateMultipart, DeleteFile, DeleteFiles, DeleteObjects, DeletionResult,
+    DirectoryInfo, EndSession, EventPlace, ExchangeNames, ExcuseMembers, FileInfo, GivenUp, Home,
+    ImportKeySecret, KeySecret, ListEntry, MakeDirectory, MakeLink, MoveName, MovedName,
+    MultipartId, ObjectVersion, OpenSession, PrivateKey, Purge, Purged, PutDirectory, RaiseLevel,
+    RemoveBucket, RemoveDirectory, RemoveHost, RemoveUser, RequestKey, ReserveInodes,
+    RevokeAccessKey, RevokeInvitation, RevokeIssuers, Revoked, SetAttributes, SetBucketLimit,
+    SetClaim, SetIssuer, SetKeyHost, SetMembership, SetNodeMode, SetNote, SetQuota,
+    SetReferenceCopies, SetReplication, SkipRevocationLists, StoredObject,
 };
 use crate::model::{
-    ChangeUser, ChangedUser, DescribeHost, ExpireSession, ForgetSessions, ResumeSession, SetBucketOwner, SetUpUser,
+    AdvanceMirror, ChangeMirror, MirrorGoal, OrderOutcome, SetMirroredFacts, TakeMirrorSnapshot,
+};
+use crate::model::{
+    ChangeSnapshot, CreateSnapshot, PrepareSnapshots, RootReadiness, SetSnapshotSchedule,
+    SnapshotInfo,
+};
+use crate::model::{
+    ChangeUser, ChangedUser, DescribeHost, ExpireSession, ForgetSessions, ResumeSession,
+    SetBucketOwner, SetUpUser,
 };
 use crate::settings::ClusterSettings;
 use crate::token::TokenSecret;
@@ -302,7 +312,9 @@ impl Command {
             Command::RecordCopies(RecordCopies { reports, .. }) => reports.len(),
             Command::RecordReceipts(RecordReceipts { receipts, .. }) => receipts.len(),
             Command::UncountCopies(UncountCopies { records, .. })
-            | Command::UncountSpreadCopies(UncountSpreadCopies(UncountCopies { records, .. })) => records.len(),
+            | Command::UncountSpreadCopies(UncountSpreadCopies(UncountCopies {
+                records, ..
+            })) => records.len(),
             Command::AdvanceCoding(AdvanceCoding { steps, .. }) => steps.len(),
             Command::RecordRevocations(RecordRevocations { entries }) => entries.len(),
             Command::DiscardChunks(_) | Command::Purge(_) => FREED_VERSIONS_PER_ENTRY_MAX,
@@ -321,7 +333,9 @@ impl Command {
             Command::DeleteObjects(DeleteObjects { objects, .. }) => objects.len(),
             Command::CompleteMultipart(CompleteMultipart { parts, .. }) => parts.len(),
             Command::AbortMultipart(_) | Command::RemoveBucket(_) => FREED_PARTS_PER_ENTRY_MAX,
-            Command::ExpireObjects(ExpireObjects { versions, uploads, .. }) => versions.len() + uploads.len(),
+            Command::ExpireObjects(ExpireObjects { versions, uploads, .. }) => {
+                versions.len() + uploads.len()
+            }
             _ => 1,
         };
         changes.max(1)
@@ -346,36 +360,70 @@ fn tick(_: &mut Transaction<'_>, _: &Tick) -> Result<(), MetadataError> {
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Command::Initialise(Initialise { cluster, .. }) => write!(f, "initialise cluster {cluster}"),
+            Command::Initialise(Initialise { cluster, .. }) => {
+                write!(f, "initialise cluster {cluster}")
+            }
             Command::Tick(Tick) => write!(f, "tick"),
-            Command::RegisterNode(RegisterNode { node, boot, .. }) => write!(f, "register node {node} (boot {boot})"),
+            Command::RegisterNode(RegisterNode { node, boot, .. }) => {
+                write!(f, "register node {node} (boot {boot})")
+            }
             Command::CreateUpload(request) => {
                 write!(f, "open an upload for {:?} (nonce {})", request.target, request.nonce)
             }
             Command::PlaceGroup(request) => {
-                write!(f, "place group {} of blob {} (epoch {})", request.group, request.blob, request.epoch)
+                write!(
+                    f,
+                    "place group {} of blob {} (epoch {})",
+                    request.group, request.blob, request.epoch
+                )
             }
-            Command::ReserveIds(ReserveIds { random }) => write!(f, "reserve ids (request {random:016x})"),
+            Command::ReserveIds(ReserveIds { random }) => {
+                write!(f, "reserve ids (request {random:016x})")
+            }
             Command::CheckedCommit(Commit { target, mode, size, .. }) => match target {
-                CommitTarget::Path(path, _) => write!(f, "commit {size} bytes to {:?} ({mode:?})", path.to_string()),
-                CommitTarget::Inode(inode) => write!(f, "commit {size} bytes to inode {inode} ({mode:?})"),
+                CommitTarget::Path(path, _) => {
+                    write!(f, "commit {size} bytes to {:?} ({mode:?})", path.to_string())
+                }
+                CommitTarget::Inode(inode) => {
+                    write!(f, "commit {size} bytes to inode {inode} ({mode:?})")
+                }
                 CommitTarget::Nameless(..) => write!(f, "commit {size} bytes without a name"),
-                CommitTarget::Object(new) => write!(f, "commit {size} bytes to the object {}", new.key),
-                CommitTarget::Part(new) => write!(f, "commit {size} bytes to part {} of {}", new.number, new.upload),
+                CommitTarget::Object(new) => {
+                    write!(f, "commit {size} bytes to the object {}", new.key)
+                }
+                CommitTarget::Part(new) => {
+                    write!(f, "commit {size} bytes to part {} of {}", new.number, new.upload)
+                }
             },
-            Command::OpenSession(OpenSession { label }) => write!(f, "open a session for {label:?}"),
+            Command::OpenSession(OpenSession { label }) => {
+                write!(f, "open a session for {label:?}")
+            }
             Command::EndSession(EndSession { session }) => write!(f, "end session {session}"),
-            Command::ExpireSession(ExpireSession { session }) => write!(f, "let session {session} expire"),
-            Command::ForgetSessions(ForgetSessions { sessions }) => write!(f, "forget {} sessions", sessions.len()),
-            Command::ResumeSession(ResumeSession { session }) => write!(f, "resume session {session}"),
+            Command::ExpireSession(ExpireSession { session }) => {
+                write!(f, "let session {session} expire")
+            }
+            Command::ForgetSessions(ForgetSessions { sessions }) => {
+                write!(f, "forget {} sessions", sessions.len())
+            }
+            Command::ResumeSession(ResumeSession { session }) => {
+                write!(f, "resume session {session}")
+            }
             Command::SetClaim(SetClaim { session, inode, number, locks }) => match locks {
                 Some(locks) => {
-                    write!(f, "claim inode {inode} with {} locks for session {session} ({number})", locks.len())
+                    write!(
+                        f,
+                        "claim inode {inode} with {} locks for session {session} ({number})",
+                        locks.len()
+                    )
                 }
                 None => write!(f, "release inode {inode} for session {session} ({number})"),
             },
-            Command::TakeClaims(TakeClaims { claims }) => write!(f, "take up to {} claims away", claims.len()),
-            Command::PrepareSnapshots(request) => write!(f, "prepare {} for snapshots", request.directory),
+            Command::TakeClaims(TakeClaims { claims }) => {
+                write!(f, "take up to {} claims away", claims.len())
+            }
+            Command::PrepareSnapshots(request) => {
+                write!(f, "prepare {} for snapshots", request.directory)
+            }
             Command::CreateSnapshot(CreateSnapshot { directory, name }) => {
                 write!(f, "take the snapshot {name:?} of {directory}")
             }
@@ -385,44 +433,72 @@ impl fmt::Display for Command {
             Command::SetSnapshotSchedule(SetSnapshotSchedule { directory, schedule }) => {
                 write!(f, "set the schedule of {directory} to {schedule}")
             }
-            Command::RunSchedule(RunSchedule { root }) => write!(f, "run the schedule of directory {root}"),
+            Command::RunSchedule(RunSchedule { root }) => {
+                write!(f, "run the schedule of directory {root}")
+            }
             Command::ChangeMirror(ChangeMirror { directory, change }) => {
                 write!(f, "change the mirror of {directory}: {change:?}")
             }
-            Command::TakeMirrorSnapshot(request) => write!(f, "take a snapshot of {} for a mirror", request.directory),
+            Command::TakeMirrorSnapshot(request) => {
+                write!(f, "take a snapshot of {} for a mirror", request.directory)
+            }
             Command::AdvanceMirror(AdvanceMirror { directory, step }) => {
                 write!(f, "advance the mirror of {directory}: {step:?}")
             }
-            Command::SetMirroredFacts(request) => write!(f, "set the mirrored facts of inode {}", request.inode),
-            Command::SetQuota(SetQuota { target, change }) => write!(f, "set the quota of {target} to {change:?}"),
-            Command::AbortUpload(AbortUpload { blob, .. }) => write!(f, "abort the upload of blob {blob}"),
+            Command::SetMirroredFacts(request) => {
+                write!(f, "set the mirrored facts of inode {}", request.inode)
+            }
+            Command::SetQuota(SetQuota { target, change }) => {
+                write!(f, "set the quota of {target} to {change:?}")
+            }
+            Command::AbortUpload(AbortUpload { blob, .. }) => {
+                write!(f, "abort the upload of blob {blob}")
+            }
             Command::AddUser(AddUser { name, home: None }) => write!(f, "add the user {name:?}"),
             Command::AddUser(AddUser { name, home: Some(Home { directory, quota }) }) => {
-                write!(f, "add the user {name:?} with all rights on {:?} (quota: {quota})", directory.to_string())
+                write!(
+                    f,
+                    "add the user {name:?} with all rights on {:?} (quota: {quota})",
+                    directory.to_string()
+                )
             }
             Command::SetUpUser(SetUpUser { user, settings }) => {
                 write!(f, "add the user {:?} with {settings:?}", user.name)
             }
-            Command::ChangeUser(ChangeUser { name, .. }) => write!(f, "change the settings of the user {name:?}"),
+            Command::ChangeUser(ChangeUser { name, .. }) => {
+                write!(f, "change the settings of the user {name:?}")
+            }
             Command::SetBucketOwner(SetBucketOwner { bucket, owner }) => {
                 write!(f, "give the bucket #{bucket} to {owner:?}")
             }
             Command::RemoveUser(RemoveUser { name }) => write!(f, "remove the user {name:?}"),
             Command::SetMembership(SetMembership { group, users, is_member }) => {
-                let (verb, preposition) = if *is_member { ("add", "to") } else { ("remove", "from") };
+                let (verb, preposition) =
+                    if *is_member { ("add", "to") } else { ("remove", "from") };
                 write!(f, "{verb} {users:?} {preposition} the group {group:?}")
             }
             Command::ChangeGrant(ChangeGrant { directory, principal, added, removed }) => {
-                write!(f, "change the grant of {principal} on {directory}: add {added}, remove {removed}")
+                write!(
+                    f,
+                    "change the grant of {principal} on {directory}: add {added}, remove {removed}"
+                )
             }
             Command::AddAccessKey(AddAccessKey { record }) => {
                 write!(f, "add the access key {} of {:?}", record.info.id, record.info.user)
             }
-            Command::RevokeAccessKey(RevokeAccessKey { id }) => write!(f, "revoke the access key {id}"),
+            Command::RevokeAccessKey(RevokeAccessKey { id }) => {
+                write!(f, "revoke the access key {id}")
+            }
             Command::ImportKeySecret(_) => write!(f, "import the secret of the access keys"),
-            Command::SetBucketLimit(SetBucketLimit { user, buckets }) => write!(f, "allow {user:?} {buckets} buckets"),
-            Command::CreateBucket(CreateBucket { name, .. }) => write!(f, "create the bucket {name}"),
-            Command::RemoveBucket(RemoveBucket { bucket, .. }) => write!(f, "remove the bucket #{bucket}"),
+            Command::SetBucketLimit(SetBucketLimit { user, buckets }) => {
+                write!(f, "allow {user:?} {buckets} buckets")
+            }
+            Command::CreateBucket(CreateBucket { name, .. }) => {
+                write!(f, "create the bucket {name}")
+            }
+            Command::RemoveBucket(RemoveBucket { bucket, .. }) => {
+                write!(f, "remove the bucket #{bucket}")
+            }
             Command::ChangeBucket(ChangeBucket { bucket, change }) => {
                 write!(f, "change the {change} of the bucket #{bucket}")
             }
@@ -434,27 +510,46 @@ impl fmt::Display for Command {
             Command::ChangeObject(ChangeObject { key, version, change }) => {
                 write!(f, "change the object {key} (version: {version:?}) to {change:?}")
             }
-            Command::CreateMultipart(CreateMultipart { key, .. }) => write!(f, "start a multipart upload for {key}"),
+            Command::CreateMultipart(CreateMultipart { key, .. }) => {
+                write!(f, "start a multipart upload for {key}")
+            }
             Command::CompleteMultipart(CompleteMultipart { upload, parts, .. }) => {
                 write!(f, "complete {upload} with {} parts", parts.len())
             }
             Command::AbortMultipart(AbortMultipart { upload }) => write!(f, "abort {upload}"),
             Command::ExpireObjects(ExpireObjects { bucket, versions, uploads, .. }) => {
-                write!(f, "expire {} versions and {} uploads in the bucket #{bucket}", versions.len(), uploads.len())
+                write!(
+                    f,
+                    "expire {} versions and {} uploads in the bucket #{bucket}",
+                    versions.len(),
+                    uploads.len()
+                )
             }
-            Command::RaiseLevel(RaiseLevel { level }) => write!(f, "raise the format level to {level}"),
+            Command::RaiseLevel(RaiseLevel { level }) => {
+                write!(f, "raise the format level to {level}")
+            }
             Command::SetIssuer(SetIssuer { id, .. }) => write!(f, "sign with the key {id}"),
-            Command::RecordHolder(RecordHolder { key, holder }) => write!(f, "record the key {key} of {holder}"),
+            Command::RecordHolder(RecordHolder { key, holder }) => {
+                write!(f, "record the key {key} of {holder}")
+            }
             Command::AddInvitation(AddInvitation { info, .. }) => {
                 write!(f, "add the invitation {} for {} ({} uses)", info.key, info.role, info.uses)
             }
-            Command::RevokeIssuers(RevokeIssuers { before }) => write!(f, "revoke the issuers before {before}"),
-            Command::RevokeInvitation(RevokeInvitation { key }) => write!(f, "revoke the invitation {key}"),
+            Command::RevokeIssuers(RevokeIssuers { before }) => {
+                write!(f, "revoke the issuers before {before}")
+            }
+            Command::RevokeInvitation(RevokeInvitation { key }) => {
+                write!(f, "revoke the invitation {key}")
+            }
             Command::Enrol(Enrol { sender, holder, nodes, .. }) => {
                 write!(f, "enrol the key {holder} and {} nodes for the key {sender}", nodes.len())
             }
             Command::RecordKeyUse(RecordKeyUse { presented, .. }) => {
-                write!(f, "record the first use of the key {} of {}", presented.key, presented.holder)
+                write!(
+                    f,
+                    "record the first use of the key {} of {}",
+                    presented.key, presented.holder
+                )
             }
             Command::RecordRootKey(RecordRootKey { presented, .. }) => {
                 write!(f, "record the key {} of {}", presented.key, presented.holder)
@@ -466,15 +561,25 @@ impl fmt::Display for Command {
             Command::SkipRevocationLists(SkipRevocationLists { nodes }) => {
                 write!(f, "stop waiting for the revocation lists of {} nodes", nodes.len())
             }
-            Command::SetKeyHost(SetKeyHost { host }) => write!(f, "record that the own key was made on {host:?}"),
+            Command::SetKeyHost(SetKeyHost { host }) => {
+                write!(f, "record that the own key was made on {host:?}")
+            }
             Command::RemoveHost(RemoveHost { name }) => write!(f, "remove the host {name:?}"),
-            Command::SetNote(SetNote { user, note }) => write!(f, "set the note of {user:?} to {note}"),
+            Command::SetNote(SetNote { user, note }) => {
+                write!(f, "set the note of {user:?} to {note}")
+            }
             Command::ReserveInodes(_) => write!(f, "reserve inode ids"),
             Command::Purge(Purge { prefix, .. }) => write!(f, "purge {prefix:?}"),
             Command::DeleteFile(request) => write!(f, "delete {:?}", request.path.to_string()),
-            Command::DeleteFiles(DeleteFiles { files }) => write!(f, "delete {} files", files.len()),
+            Command::DeleteFiles(DeleteFiles { files }) => {
+                write!(f, "delete {} files", files.len())
+            }
             Command::RecordCopies(RecordCopies { reporter, incarnation, reports }) => {
-                write!(f, "record {} late reports of node {reporter} (incarnation {incarnation})", reports.len())
+                write!(
+                    f,
+                    "record {} late reports of node {reporter} (incarnation {incarnation})",
+                    reports.len()
+                )
             }
             Command::ChangeSettings(request) => {
                 write!(f, "change settings:")?;
@@ -492,19 +597,31 @@ impl fmt::Display for Command {
             Command::SetReferenceCopies(SetReferenceCopies { reference, copies }) => {
                 write!(f, "set the copies of {reference:?} to {copies:?}")
             }
-            Command::AbandonReference(AbandonReference { request, .. }) => write!(f, "give up {:?}", request.reference),
+            Command::AbandonReference(AbandonReference { request, .. }) => {
+                write!(f, "give up {:?}", request.reference)
+            }
             Command::SetAttributes(request) => write!(f, "set attributes of {}", request.target),
             Command::ChangeOwner(request) => write!(f, "change the owner of {}", request.target),
-            Command::DescribeHost(DescribeHost { name, .. }) => write!(f, "describe the host {name}"),
-            Command::ExcuseMembers(ExcuseMembers { nodes, .. }) => write!(f, "set the maintenance of {nodes:?}"),
-            Command::ConfirmPosition(ConfirmPosition { witness, .. }) => write!(f, "confirm the position of {witness}"),
+            Command::DescribeHost(DescribeHost { name, .. }) => {
+                write!(f, "describe the host {name}")
+            }
+            Command::ExcuseMembers(ExcuseMembers { nodes, .. }) => {
+                write!(f, "set the maintenance of {nodes:?}")
+            }
+            Command::ConfirmPosition(ConfirmPosition { witness, .. }) => {
+                write!(f, "confirm the position of {witness}")
+            }
             Command::DiscardChunks(_) => write!(f, "discard unknown chunks"),
-            Command::CheckedRevokeKey(CheckedRevokeKey { key, .. }) => write!(f, "revoke key {key}"),
+            Command::CheckedRevokeKey(CheckedRevokeKey { key, .. }) => {
+                write!(f, "revoke key {key}")
+            }
             Command::RecordRevocations(RecordRevocations { entries }) => {
                 write!(f, "record {} revocations", entries.len())
             }
             Command::RecordRequest(_) => write!(f, "record a request"),
-            Command::RecordEvents(RecordEvents { events }) => write!(f, "record {} events", events.len()),
+            Command::RecordEvents(RecordEvents { events }) => {
+                write!(f, "record {} events", events.len())
+            }
             Command::TakeOverUpload(request) => {
                 write!(f, "resume the upload for {:?} (nonce {})", request.target, request.nonce)
             }
@@ -526,18 +643,37 @@ impl fmt::Display for Command {
                 write!(f, "link inode {} as {:?}", request.inode, request.path.to_string())
             }
             Command::ReclaimSpace(ReclaimSpace { deleted_before, expired_uploads, .. }) => {
-                write!(f, "reclaim space (deleted before {deleted_before}, {} expired uploads)", expired_uploads.len())
+                write!(
+                    f,
+                    "reclaim space (deleted before {deleted_before}, {} expired uploads)",
+                    expired_uploads.len()
+                )
             }
             Command::AdvanceCoding(AdvanceCoding { steps, .. }) => {
                 write!(f, "advance the coding of {} groups", steps.len())
             }
-            Command::RecordOldClient(RecordOldClient { name }) => write!(f, "record the old client {name}"),
+            Command::RecordOldClient(RecordOldClient { name }) => {
+                write!(f, "record the old client {name}")
+            }
             Command::UncountCopies(UncountCopies { node, incarnation, records, .. })
-            | Command::UncountSpreadCopies(UncountSpreadCopies(UncountCopies { node, incarnation, records, .. })) => {
-                write!(f, "drop up to {} surplus copies of node {node} (incarnation {incarnation})", records.len())
+            | Command::UncountSpreadCopies(UncountSpreadCopies(UncountCopies {
+                node,
+                incarnation,
+                records,
+                ..
+            })) => {
+                write!(
+                    f,
+                    "drop up to {} surplus copies of node {node} (incarnation {incarnation})",
+                    records.len()
+                )
             }
             Command::RecordReceipts(RecordReceipts { reporter, incarnation, receipts }) => {
-                write!(f, "record {} receipts of node {reporter} (incarnation {incarnation})", receipts.len())
+                write!(
+                    f,
+                    "record {} receipts of node {reporter} (incarnation {incarnation})",
+                    receipts.len()
+                )
             }
         }
     }

@@ -1,6 +1,8 @@
 //! The events that each command causes.
 //!
-//! With [`Behaviour::EventsInApply`](crate::format::Behaviour::EventsInApply), a change and its events are written atomically. At a lower format level, the leader records the same events afterwards.
+//! With [`Behaviour::EventsInApply`](crate::format::Behaviour::EventsInApply), a change and its
+//! events are written atomically. At a lower format level, the leader records the same events
+//! afterwards.
 
 use super::command::{Command, Outcome, Proposal};
 use crate::id::InodeId;
@@ -10,8 +12,8 @@ use crate::meta::record::Caller;
 use crate::meta::state::BUCKETS;
 use crate::meta::table::{MetadataError, StateReader};
 use crate::model::{
-    AccessKeyInfo, AddUser, BucketInfo, ChangedReplication, ChangedUser, Decision, EventPlace, GivenUp, Purged,
-    ReferenceFate, SetUpUser, Signer,
+    AccessKeyInfo, AddUser, BucketInfo, ChangedReplication, ChangedUser, Decision, EventPlace,
+    GivenUp, Purged, ReferenceFate, SetUpUser, Signer,
 };
 use crate::settings::CLUSTER_SETTINGS;
 
@@ -51,7 +53,9 @@ impl Command {
         }
 
         let by = match caller {
-            Caller::Signed { signer: Signer::Key(..), .. } => access::user_of(state_before, caller)?,
+            Caller::Signed { signer: Signer::Key(..), .. } => {
+                access::user_of(state_before, caller)?
+            }
             _ => caller.to_string(),
         };
         let bucket = match self {
@@ -95,7 +99,8 @@ impl Command {
             | Command::RaiseLevel(_) => true,
             // When the leader drains a node by itself, it records a separate event with the reason.
             Command::SetNodeMode(_) => *caller != Caller::Cluster,
-            // These commands write their own events, because their results do not show everything that changed.
+            // These commands write their own events, because their results do not show everything
+            // that changed.
             Command::RecordRootKey(_)
             | Command::AdmitKey(_)
             | Command::SkipRevocationLists(_)
@@ -104,7 +109,9 @@ impl Command {
             | Command::ChangeSnapshot(_)
             | Command::SetSnapshotSchedule(_)
             | Command::ChangeMirror(_) => false,
-            Command::RecordKeyUse(_) | Command::RecordListReport(_) | Command::SetKeyHost(_) => false,
+            Command::RecordKeyUse(_) | Command::RecordListReport(_) | Command::SetKeyHost(_) => {
+                false
+            }
             Command::Initialise(_)
             | Command::Tick(_)
             | Command::RegisterNode(_)
@@ -168,12 +175,20 @@ impl PendingEvents {
     #[must_use]
     pub fn decisions(self, outcome: &Outcome) -> Vec<Decision> {
         let PendingEvents { command, by, bucket } = self;
-        let place_of = |bucket: &BucketInfo| EventPlace::new(bucket.directory, bucket.name.as_str().as_bytes());
-        let only_if = |has_changed: bool, decision: Decision| if has_changed { vec![decision] } else { Vec::new() };
+        let place_of = |bucket: &BucketInfo| {
+            EventPlace::new(bucket.directory, bucket.name.as_str().as_bytes())
+        };
+        let only_if = |has_changed: bool, decision: Decision| {
+            if has_changed { vec![decision] } else { Vec::new() }
+        };
 
         match (command, outcome.clone()) {
             (Command::AddUser(add), Outcome::AddUser(place)) => {
-                vec![Decision::UserAdded { by, user: add.name, home: place.zip(add.home.map(|home| home.quota)) }]
+                vec![Decision::UserAdded {
+                    by,
+                    user: add.name,
+                    home: place.zip(add.home.map(|home| home.quota)),
+                }]
             }
             (
                 Command::SetUpUser(SetUpUser { user: AddUser { name: user, home }, settings }),
@@ -186,16 +201,25 @@ impl PendingEvents {
                 ]
             }
             (Command::ChangeUser(change), Outcome::ChangeUser(ChangedUser { before, after })) => {
-                only_if(before != after, Decision::UserChanged { by, user: change.name, settings: after })
+                only_if(
+                    before != after,
+                    Decision::UserChanged { by, user: change.name, settings: after },
+                )
             }
             (_, Outcome::SetBucketOwner(bucket)) => {
                 vec![Decision::BucketOwnerSet { by, place: place_of(&bucket), owner: bucket.owner }]
             }
-            (Command::RemoveUser(remove), _) => vec![Decision::UserRemoved { by, user: remove.name }],
+            (Command::RemoveUser(remove), _) => {
+                vec![Decision::UserRemoved { by, user: remove.name }]
+            }
             (Command::SetMembership(set), Outcome::SetMembership(users)) => {
                 let is_member = set.is_member;
-                let decision =
-                    |user| Decision::MembershipSet { by: by.clone(), user, group: set.group.clone(), is_member };
+                let decision = |user| Decision::MembershipSet {
+                    by: by.clone(),
+                    user,
+                    group: set.group.clone(),
+                    is_member,
+                };
                 users.into_iter().map(decision).collect()
             }
             (Command::ChangeGrant(grant), Outcome::ChangeGrant(change)) => only_if(
@@ -205,16 +229,23 @@ impl PendingEvents {
             (_, Outcome::SetQuota(change)) => {
                 only_if(change.before != change.after, Decision::QuotaChanged { by, change })
             }
-            (_, Outcome::AbandonReference(GivenUp { place, role, fate })) => {
-                only_if(fate != ReferenceFate::NotLost, Decision::ReferenceAbandoned { by, place, role, others: 0 })
-            }
+            (_, Outcome::AbandonReference(GivenUp { place, role, fate })) => only_if(
+                fate != ReferenceFate::NotLost,
+                Decision::ReferenceAbandoned { by, place, role, others: 0 },
+            ),
             (_, Outcome::SetReplication(changed) | Outcome::SetReferenceCopies(changed)) => {
                 let ChangedReplication { place, before, after } = changed;
-                only_if(before != after.copies, Decision::RedundancySet { by, place, copies: after.copies, others: 0 })
+                only_if(
+                    before != after.copies,
+                    Decision::RedundancySet { by, place, copies: after.copies, others: 0 },
+                )
             }
             (Command::Purge(purge), Outcome::Purge(Purged { files, bytes, .. })) => {
                 let place = EventPlace::new(InodeId::ROOT, &purge.prefix);
-                only_if(files > 0, Decision::Purged { by, place, is_prefix: !purge.whole_name, files, bytes })
+                only_if(
+                    files > 0,
+                    Decision::Purged { by, place, is_prefix: !purge.whole_name, files, bytes },
+                )
             }
             (_, Outcome::AddAccessKey(AccessKeyInfo { id, user, is_imported, .. })) => {
                 vec![Decision::AccessKeyCreated { by, id, user, is_imported }]
@@ -227,7 +258,11 @@ impl PendingEvents {
                 vec![Decision::BucketLimitSet { by, user: set.user, buckets: set.buckets }]
             }
             (_, Outcome::CreateBucket(created)) => {
-                vec![Decision::BucketCreated { by, place: place_of(&created), owner: created.owner }]
+                vec![Decision::BucketCreated {
+                    by,
+                    place: place_of(&created),
+                    owner: created.owner,
+                }]
             }
             (Command::RemoveBucket(_), _) => match bucket {
                 Some(bucket) => vec![Decision::BucketRemoved { by, place: place_of(&bucket) }],
@@ -236,41 +271,62 @@ impl PendingEvents {
             (_, Outcome::ChangeBucket(changes)) => changes
                 .into_iter()
                 .filter(|(_, change)| change.before != change.after)
-                .map(|(principal, change)| Decision::GrantChanged { by: by.clone(), principal, change })
+                .map(|(principal, change)| Decision::GrantChanged {
+                    by: by.clone(),
+                    principal,
+                    change,
+                })
                 .collect(),
             (Command::CheckedRevokeKey(revoke), Outcome::CheckedRevokeKey(is_new)) => {
                 only_if(is_new, Decision::KeyRevoked { by, key: revoke.key })
             }
             (Command::AddInvitation(add), Outcome::AddInvitation(is_new)) => only_if(
                 is_new,
-                Decision::Invited { by, invitation: add.info.key, role: add.info.role, uses: add.info.uses },
+                Decision::Invited {
+                    by,
+                    invitation: add.info.key,
+                    role: add.info.role,
+                    uses: add.info.uses,
+                },
             ),
             (Command::RevokeInvitation(revoke), Outcome::RevokeInvitation(is_new)) => {
                 only_if(is_new, Decision::InvitationRevoked { by, invitation: revoke.key })
             }
             (Command::Enrol(enrol), Outcome::Enrol(Enrolment { holders, is_new })) => {
-                // A host that adds disks sends the request with its own key, and uses no invitation.
-                let invitation = if enrol.sender == enrol.holder { None } else { Some(enrol.sender) };
+                // A host that adds disks sends the request with its own key, and uses no
+                // invitation.
+                let invitation =
+                    if enrol.sender == enrol.holder { None } else { Some(enrol.sender) };
                 let holder = holders[0].clone();
                 let nodes = holders.len() as u32 - 1;
                 only_if(is_new, Decision::Joined { holder, key: enrol.holder, nodes, invitation })
             }
             (Command::RecordHolder(record), _) => {
-                vec![Decision::Joined { holder: record.holder, key: record.key, nodes: 0, invitation: None }]
+                vec![Decision::Joined {
+                    holder: record.holder,
+                    key: record.key,
+                    nodes: 0,
+                    invitation: None,
+                }]
             }
-            (Command::RemoveHost(remove), _) => vec![Decision::HostRemoved { by, host: remove.name }],
+            (Command::RemoveHost(remove), _) => {
+                vec![Decision::HostRemoved { by, host: remove.name }]
+            }
             (Command::SetIssuer(set), _) => vec![Decision::IssuerSet { by, key: set.id }],
             (_, Outcome::RevokeIssuers(keys)) => {
                 keys.into_iter().map(|key| Decision::KeyRevoked { by: by.clone(), key }).collect()
             }
             (Command::ChangeSettings(set), _) => {
-                // Truncate the list: a retry succeeds without validation, so it can have any length.
+                // Truncate the list: a retry succeeds without validation, so it can have any
+                // length.
                 vec![Decision::SettingsChanged {
                     by,
                     changes: set.changes.into_iter().take(CLUSTER_SETTINGS.len()).collect(),
                 }]
             }
-            (Command::SetNodeMode(set), _) => vec![Decision::ModeSet { by, node: set.node, mode: set.mode }],
+            (Command::SetNodeMode(set), _) => {
+                vec![Decision::ModeSet { by, node: set.node, mode: set.mode }]
+            }
             (Command::RaiseLevel(raise), Outcome::RaiseLevel(is_raised)) => {
                 only_if(is_raised, Decision::LevelRaised { by, level: raise.level })
             }

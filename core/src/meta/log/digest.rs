@@ -12,7 +12,8 @@ pub fn extend_digest(previous: u64, index: u64, changes: &Changes) -> u64 {
 
     for (key, value) in changes {
         for part in [Some(key), value.as_ref()] {
-            // Prefix each part with its length. `u64::MAX` distinguishes a deletion from an empty value.
+            // Prefix each part with its length. `u64::MAX` distinguishes a deletion from an empty
+            // value.
             let length = part.map_or(u64::MAX, |part| part.len() as u64);
             hasher.update(length.to_le_bytes());
             hasher.update(part.map_or(&[][..], Vec::as_slice));
@@ -33,7 +34,8 @@ mod tests {
         let digest = |first: &Changes| extend_digest(extend_digest(0, 1, first), 2, &put(b"b"));
 
         assert_eq!(digest(&put(b"a")), digest(&put(b"a")));
-        let others = [put(b"b"), put(b""), vec![(vec![1], None)], vec![], [put(b"a"), put(b"a")].concat()];
+        let others =
+            [put(b"b"), put(b""), vec![(vec![1], None)], vec![], [put(b"a"), put(b"a")].concat()];
         assert!(others.iter().all(|other| digest(other) != digest(&put(b"a"))));
     }
 }

@@ -24,13 +24,15 @@ use std::fmt;
 /// One entry of the Raft log of the metadata cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Cluster time on the leader that created the entry. The state's time is the maximum over all applied entries.
+    /// Cluster time on the leader that created the entry. The state's time is the maximum over all
+    /// applied entries.
     pub time: ClusterTime,
     /// The leadership that created the entry.
     pub leadership: LeadershipId,
     /// The caller that requested the command.
     pub caller: Caller,
-    /// Identifies the request and its retries; absent for a command that can be repeated without harm.
+    /// Identifies the request and its retries; absent for a command that can be repeated without
+    /// harm.
     pub request: Option<RequestKey>,
     /// The command that changes the state.
     pub command: Command,
@@ -40,15 +42,20 @@ pub struct Entry {
 
 impl Entry {
     /// Creates an entry.
-    pub fn new(time: ClusterTime, leadership: LeadershipId, caller: Caller, proposal: impl Into<Proposal>) -> Entry {
+    pub fn new(
+        time: ClusterTime,
+        leadership: LeadershipId,
+        caller: Caller,
+        proposal: impl Into<Proposal>,
+    ) -> Entry {
         let Proposal { request, command } = proposal.into();
         Entry { time, leadership, caller, request, command, wall_time: Added::default() }
     }
 
     /// Stamps the entry with the leader's wall time `now`, if entries at `level` have that field.
     ///
-    /// `now` also replaces the client's time if that is more than [`CLIENT_CLOCK_AHEAD_MAX_MS`] ahead. A ctime never decreases, so one
-    /// wrong clock would otherwise spoil it for good.
+    /// `now` also replaces the client's time if that is more than [`CLIENT_CLOCK_AHEAD_MAX_MS`]
+    /// ahead. A ctime never decreases, so one wrong clock would otherwise spoil it for good.
     pub fn set_wall_time(&mut self, now: WallTime, level: FormatLevel) {
         *self.wall_time = level.has(Behaviour::EventsInApply).then_some(now);
 
@@ -88,7 +95,8 @@ impl Entry {
 
     /// Returns a digest of the request.
     ///
-    /// A retry has the same digest, even if the leader chooses other storage nodes or random numbers for it.
+    /// A retry has the same digest, even if the leader chooses other storage nodes or random
+    /// numbers for it.
     #[must_use]
     pub fn request_digest(&self) -> Digest {
         let mut command = self.command.clone();
@@ -115,11 +123,15 @@ impl Entry {
     fn note_credential(&self, tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
         tx.request.received = self.wall_time.unwrap_or_default();
         tx.request.credential = match &self.caller {
-            Caller::Certified { key, .. } if revocation::is_revoked(&tx.state, &Revoked::Key(*key))? => {
+            Caller::Certified { key, .. }
+                if revocation::is_revoked(&tx.state, &Revoked::Key(*key))? =>
+            {
                 return Err(Refusal::Revoked.into());
             }
             Caller::Certified { key, .. } => Some(CredentialId::Key(*key)),
-            Caller::Signed { signer: Signer::Key(id, _), .. } => Some(CredentialId::AccessKey(id.clone())),
+            Caller::Signed { signer: Signer::Key(id, _), .. } => {
+                Some(CredentialId::AccessKey(id.clone()))
+            }
             Caller::Signed { signer: Signer::Anonymous, .. }
             | Caller::Cluster
             | Caller::Client(_)
@@ -130,9 +142,11 @@ impl Entry {
 
     /// Executes the command on behalf of its caller.
     ///
-    /// A command with a request key runs only once. A retry returns the first result without a new check of rights, because the change was allowed when it was made.
+    /// A command with a request key runs only once. A retry returns the first result without a new
+    /// check of rights, because the change was allowed when it was made.
     fn execute(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
-        if !matches!(self.command, Command::Initialise(_) | Command::Tick(_)) && !tx.is_initialised {
+        if !matches!(self.command, Command::Initialise(_) | Command::Tick(_)) && !tx.is_initialised
+        {
             return Err(Refusal::Unavailable.into());
         }
         self.check_level(tx.state.level)?;
@@ -168,9 +182,14 @@ impl Entry {
     fn authorize_and_run(&self, tx: &mut Transaction<'_>) -> Result<Outcome, MetadataError> {
         let permit = self.command.authorize(&Access::of(&tx.state, &self.caller)?)?;
 
-        // An entry that was proposed before the upgrade has no wall time. Its leader records the events separately.
+        // An entry that was proposed before the upgrade has no wall time. Its leader records the
+        // events separately.
         let records_events = self.wall_time.is_some() && tx.has(Behaviour::EventsInApply);
-        let events = if records_events { self.command.pending_events(&tx.state, &self.caller)? } else { None };
+        let events = if records_events {
+            self.command.pending_events(&tx.state, &self.caller)?
+        } else {
+            None
+        };
 
         let outcome = self.command.run(tx)?;
 
@@ -200,7 +219,8 @@ impl fmt::Display for Entry {
 pub struct AppliedEntry {
     /// The changes to the state.
     pub changes: Changes,
-    /// The result of the command. A refused command only advances cluster time and removes expired request results.
+    /// The result of the command. A refused command only advances cluster time and removes expired
+    /// request results.
     pub outcome: Result<Outcome, Refusal>,
 }
 
@@ -222,7 +242,8 @@ impl RequestRecord {
 
 /// Computes how one log entry changes the state.
 ///
-/// A refused command only advances cluster time and removes expired request results. A state that is known to be outdated refuses every command and does not change.
+/// A refused command only advances cluster time and removes expired request results. A state that
+/// is known to be outdated refuses every command and does not change.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -241,10 +262,12 @@ pub fn apply(view: &dyn StateReader, entry: &Entry) -> Result<AppliedEntry, Stat
 
     // A quota error may describe a directory that the caller has no right to see.
     let conceal = |error| match error {
-        MetadataError::Refused(Refusal::QuotaExceeded(_)) => match Access::of(view, &entry.caller) {
-            Ok(access) => access.conceal_error(error),
-            Err(access_error) => access_error,
-        },
+        MetadataError::Refused(Refusal::QuotaExceeded(_)) => {
+            match Access::of(view, &entry.caller) {
+                Ok(access) => access.conceal_error(error),
+                Err(access_error) => access_error,
+            }
+        }
         _ => error,
     };
 

@@ -8,8 +8,8 @@ use crate::meta::state::Transaction;
 use crate::meta::table::{MetadataError, StateError};
 use crate::meta::tree::{directory, object, path};
 use crate::model::{
-    BucketRefusal, ChangeObject, MakeDirectory, ObjectChange, ObjectKey, ObjectLock, ObjectVersion, PutDirectory,
-    Right, Rights, S3_ATTRIBUTES, StoredObject, TAG_ATTRIBUTE, Versioning,
+    BucketRefusal, ChangeObject, MakeDirectory, ObjectChange, ObjectKey, ObjectLock, ObjectVersion,
+    PutDirectory, Right, Rights, S3_ATTRIBUTES, StoredObject, TAG_ATTRIBUTE, Versioning,
 };
 use crate::refusal::Refusal;
 
@@ -19,7 +19,10 @@ pub fn rights_above(tx: &Transaction<'_>, key: &ObjectKey) -> Result<Rights, Sta
 }
 
 /// Creates the directory of a key, or replaces its headers, user metadata and tags.
-pub fn put_directory(tx: &mut Transaction<'_>, request: &PutDirectory) -> Result<StoredObject, MetadataError> {
+pub fn put_directory(
+    tx: &mut Transaction<'_>,
+    request: &PutDirectory,
+) -> Result<StoredObject, MetadataError> {
     let PutDirectory { key, condition, extended } = request;
     let bucket = bucket::existing(&tx.state, key.bucket)?;
     if !key.is_directory {
@@ -27,9 +30,12 @@ pub fn put_directory(tx: &mut Transaction<'_>, request: &PutDirectory) -> Result
     }
     object::check_write(&tx.state, key, condition)?;
 
-    let make = MakeDirectory { path: key.path(), attributes: tx.request.time.into(), is_exclusive: false };
+    let make =
+        MakeDirectory { path: key.path(), attributes: tx.request.time.into(), is_exclusive: false };
     let id = match directory::make(tx, &make) {
-        Err(MetadataError::Refused(Refusal::NameExists)) => return Err(Refusal::NameConflict.into()),
+        Err(MetadataError::Refused(Refusal::NameExists)) => {
+            return Err(Refusal::NameConflict.into());
+        }
         result => result?.inode,
     };
 
@@ -42,7 +48,10 @@ pub fn put_directory(tx: &mut Transaction<'_>, request: &PutDirectory) -> Result
 }
 
 /// Changes the tags or the lock of a version.
-pub fn change(tx: &mut Transaction<'_>, request: &ChangeObject) -> Result<Option<ObjectVersion>, MetadataError> {
+pub fn change(
+    tx: &mut Transaction<'_>,
+    request: &ChangeObject,
+) -> Result<Option<ObjectVersion>, MetadataError> {
     let ChangeObject { key, version, change } = request;
     let bucket = bucket::existing(&tx.state, key.bucket)?;
     if !matches!(change, ObjectChange::Tags(_)) {
@@ -50,7 +59,8 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeObject) -> Result<Option
     }
 
     let target = object::existing(&tx.state, &bucket, key, *version)?;
-    let reported_version = if bucket.versioning == Versioning::Off { None } else { Some(target.version()) };
+    let reported_version =
+        if bucket.versioning == Versioning::Off { None } else { Some(target.version()) };
 
     // Check a new lock against the bucket's limit.
     match change {
@@ -59,7 +69,11 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeObject) -> Result<Option
             retention::check_allowed(tx, &bucket, ObjectLock { retention, legal_hold: None })?;
         }
         &ObjectChange::LegalHold(is_held) => {
-            retention::check_allowed(tx, &bucket, ObjectLock { retention: None, legal_hold: Some(is_held) })?;
+            retention::check_allowed(
+                tx,
+                &bucket,
+                ObjectLock { retention: None, legal_hold: Some(is_held) },
+            )?;
         }
     }
 
@@ -73,7 +87,10 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeObject) -> Result<Option
             }
         }
         (_, InodeBody::Directory(_)) => return Err(Refusal::NotRegularFile.into()),
-        (&ObjectChange::Retention { retention, bypasses_governance }, InodeBody::File(file_version, _)) => {
+        (
+            &ObjectChange::Retention { retention, bypasses_governance },
+            InodeBody::File(file_version, _),
+        ) => {
             retention::set(
                 tx,
                 file_version.object.get_or_insert_default(),
@@ -82,7 +99,8 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeObject) -> Result<Option
             )?;
         }
         (&ObjectChange::LegalHold(is_held), InodeBody::File(file_version, _)) => {
-            let was_held = file_version.object.get_or_insert_default().lock.legal_hold.replace(is_held);
+            let was_held =
+                file_version.object.get_or_insert_default().lock.legal_hold.replace(is_held);
             let releases_hold = was_held == Some(true) && !is_held;
             if releases_hold && !is_manager {
                 return Err(BucketRefusal::Locked.into());
@@ -95,7 +113,11 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeObject) -> Result<Option
 }
 
 /// Stores an inode with a new ctime. Fails if its extended attributes are too large.
-fn write(tx: &mut Transaction<'_>, id: InodeId, mut record: InodeRecord) -> Result<(), MetadataError> {
+fn write(
+    tx: &mut Transaction<'_>,
+    id: InodeId,
+    mut record: InodeRecord,
+) -> Result<(), MetadataError> {
     facts::check_size(tx, &record.extended)?;
     record.touch(tx.request.time);
     Ok(inodes::put(tx, id, &record)?)

@@ -1,6 +1,7 @@
 //! Deletes objects and versions.
 //!
-//! Each key is checked before it is changed, so one refused key does not affect the others in a request.
+//! Each key is checked before it is changed, so one refused key does not affect the others in a
+//! request.
 
 use super::change::rights_above;
 use crate::limit::DELETED_FILES_MAX;
@@ -12,13 +13,16 @@ use crate::meta::tree::object::FoundObject;
 use crate::meta::tree::path::NameLookup;
 use crate::meta::tree::{directory, object, path, removal, versioning};
 use crate::model::{
-    BucketInfo, BucketRefusal, DeleteFile, DeleteObject, DeleteObjects, DeletionResult, ObjectKey, ObjectVersion,
-    Parents, RemovalReason, RemoveDirectory, Right, Versioning,
+    BucketInfo, BucketRefusal, DeleteFile, DeleteObject, DeleteObjects, DeletionResult, ObjectKey,
+    ObjectVersion, Parents, RemovalReason, RemoveDirectory, Right, Versioning,
 };
 use crate::refusal::Refusal;
 
 /// Deletes the listed objects that the caller may write, and returns one result per object.
-pub fn delete_listed(tx: &mut Transaction<'_>, request: &DeleteObjects) -> Result<Vec<DeletionResult>, MetadataError> {
+pub fn delete_listed(
+    tx: &mut Transaction<'_>,
+    request: &DeleteObjects,
+) -> Result<Vec<DeletionResult>, MetadataError> {
     if request.objects.len() > DELETED_FILES_MAX {
         return Err(Refusal::Malformed.into());
     }
@@ -46,8 +50,10 @@ fn delete_checked(
     let target = object::find(&tx.state, bucket, key, *version)?;
 
     // Deleting a marked directory also deletes its grants and its quota, so that needs `manage`.
-    let is_marked =
-        target.as_ref().and_then(|target| target.inode.as_ref()).is_some_and(|(_, record)| record.is_marked());
+    let is_marked = target
+        .as_ref()
+        .and_then(|target| target.inode.as_ref())
+        .is_some_and(|(_, record)| record.is_marked());
     if !rights.has(Right::Write) || (is_marked && !rights.has(Right::Manage)) {
         return Err(BucketRefusal::Denied.into());
     }
@@ -59,12 +65,19 @@ fn delete_checked(
     match target {
         None if key.is_directory || version.is_some() => Ok(None),
         Some(_) if key.is_directory => {
-            directory::remove(tx, &RemoveDirectory { path: key.path(), when_empty: true, expected: None })?;
+            directory::remove(
+                tx,
+                &RemoveDirectory { path: key.path(), when_empty: true, expected: None },
+            )?;
             Ok(None)
         }
-        Some(target) if version.is_some() => {
-            delete_version(tx, bucket, key, target, bypasses_governance && rights.has(Right::Manage))
-        }
+        Some(target) if version.is_some() => delete_version(
+            tx,
+            bucket,
+            key,
+            target,
+            bypasses_governance && rights.has(Right::Manage),
+        ),
         target => {
             let has_current = target.is_some_and(|target| target.row.is_none());
             delete_latest(tx, bucket, key, has_current)
@@ -90,7 +103,8 @@ pub fn delete_latest(
     }
 
     if !has_current {
-        // Check the quota, because a client could otherwise add any number of markers for missing objects. A marker that replaces a file is never refused.
+        // Check the quota, because a client could otherwise add any number of markers for missing
+        // objects. A marker that replaces a file is never refused.
         let marked = mark::above(&tx.state, path::last_directory(&tx.state, &key.path())?)?;
         quota::settle(tx)?;
         match quota::check_space(&tx.state, &marked, Amount::file(0), Amount::default()) {
@@ -122,7 +136,8 @@ pub fn delete_version(
         FoundObject { row: Some(row), .. } => {
             // The next older version becomes current. If it is a file, it needs its name back.
             let older_version = versioning::latest(&tx.state, key, 2)?.into_iter().nth(1);
-            let needs_name = matches!(older_version, Some((_, KeptVersion { item: KeptItem::File(_), .. })));
+            let needs_name =
+                matches!(older_version, Some((_, KeptVersion { item: KeptItem::File(_), .. })));
             if needs_name && !matches!(path::look(&tx.state, &key.path())?, NameLookup::Free(_)) {
                 return Err(BucketRefusal::Conflict(key.text()).into());
             }
@@ -136,7 +151,14 @@ pub fn delete_version(
             let (link, _) = path::existing(&tx.state, &key.path(), None)?;
             retention::check_unlocked(tx, &record, bypasses_governance)?;
 
-            removal::discard(tx, &link, EntryTarget::File(id), record, RemovalReason::Deleted, Parents::Implicit)?;
+            removal::discard(
+                tx,
+                &link,
+                EntryTarget::File(id),
+                record,
+                RemovalReason::Deleted,
+                Parents::Implicit,
+            )?;
             versioning::restore_latest(tx, key)?;
             removal::prune(tx, link.directory)?;
         }

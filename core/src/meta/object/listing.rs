@@ -23,12 +23,14 @@ const LAST_BYTE: u8 = 0xFF;
 /// The key of a [`KEPT_VERSIONS`] row: bucket, object key and version number.
 type VersionKey = (InodeId, NameBytes, Reverse<CommitNumber>);
 
-/// The next name of a walk and its item, or `None` at the end. A name that is not an object has no item.
+/// The next name of a walk and its item, or `None` at the end. A name that is not an object has no
+/// item.
 type Listed<T> = Option<(NameBytes, Option<T>)>;
 
 /// Iterates over a bucket's versions, ordered by key and then newest first.
 ///
-/// It merges the current objects in the directory tree with the rows of older versions and delete markers.
+/// It merges the current objects in the directory tree with the rows of older versions and delete
+/// markers.
 pub struct VersionWalk<'v, 'p> {
     view: &'v dyn StateReader,
     prefix: &'p [u8],
@@ -39,7 +41,8 @@ pub struct VersionWalk<'v, 'p> {
     next_name: Option<(NameBytes, InodeId)>,
     /// The lookahead of `rows`.
     next_row: Option<(VersionKey, KeptVersion)>,
-    /// The last key for which a version was returned. Further rows with this key are not its latest version.
+    /// The last key for which a version was returned. Further rows with this key are not its latest
+    /// version.
     last_key: NameBytes,
     bucket: InodeId,
     /// The parent directory of the last name that came from `tree`.
@@ -51,7 +54,9 @@ pub struct VersionWalk<'v, 'p> {
 impl<'v, 'p> VersionWalk<'v, 'p> {
     /// Starts a walk after the key `after`.
     ///
-    /// Without `older_than`, the walk returns only current objects. With it, the walk also returns older versions and delete markers, starting with the versions of `after` below that commit number.
+    /// Without `older_than`, the walk returns only current objects. With it, the walk also returns
+    /// older versions and delete markers, starting with the versions of `after` below that commit
+    /// number.
     pub fn start(
         view: &'v dyn StateReader,
         bucket: InodeId,
@@ -59,10 +64,16 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
         after: &[u8],
         older_than: Option<CommitNumber>,
     ) -> Result<VersionWalk<'v, 'p>, StateError> {
-        let row_key = |name: &[u8], number| (bucket, NameBytes::from(name), Reverse(CommitNumber(number)));
+        let row_key =
+            |name: &[u8], number| (bucket, NameBytes::from(name), Reverse(CommitNumber(number)));
         let range = KEPT_VERSIONS.range(row_key(prefix, u64::MAX)..=row_key(&[LAST_BYTE], 0));
         let rows = older_than.map(|number| range.after_key(Some(row_key(after, number.0))).scan());
-        let tree = TreeWalk::start(view, bucket, prefix, if after.is_empty() { None } else { Some(after) })?;
+        let tree = TreeWalk::start(
+            view,
+            bucket,
+            prefix,
+            if after.is_empty() { None } else { Some(after) },
+        )?;
 
         Ok(VersionWalk {
             view,
@@ -85,7 +96,8 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
             self.next_name = self.tree.next()?;
         }
         if let (None, Some(rows)) = (&self.next_row, &mut self.rows) {
-            self.next_row = rows.next(self.view)?.filter(|((_, name, _), _)| name.starts_with(self.prefix));
+            self.next_row =
+                rows.next(self.view)?.filter(|((_, name, _), _)| name.starts_with(self.prefix));
             if self.next_row.is_none() {
                 self.rows = None;
             }
@@ -105,7 +117,9 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
             return Ok(None);
         };
 
-        if version.is_some() && self.next_row.as_ref().is_none_or(|((_, row_name, _), _)| *row_name == name) {
+        if version.is_some()
+            && self.next_row.as_ref().is_none_or(|((_, row_name, _), _)| *row_name == name)
+        {
             self.last_key = name.clone();
         }
         Ok(Some((name, version)))
@@ -113,7 +127,8 @@ impl<'v, 'p> VersionWalk<'v, 'p> {
 
     /// Returns the [`object::path_time`] of a name's parent directory, and caches it for siblings.
     fn parent_path_time(&mut self, name: &[u8]) -> Result<Option<NameTime>, StateError> {
-        let directory_end = name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+        let directory_end =
+            name.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
         let directory = &name[..directory_end];
 
         if self.cached_directory != directory {
@@ -130,7 +145,8 @@ pub fn objects(
     bucket: &BucketInfo,
     keys: &KeySelection,
 ) -> Result<KeyPage<ObjectSummary>, StateError> {
-    let start = |after: &[u8]| VersionWalk::start(view, keys.bucket, keys.prefix.as_bytes(), after, None);
+    let start =
+        |after: &[u8]| VersionWalk::start(view, keys.bucket, keys.prefix.as_bytes(), after, None);
     page(bucket, keys, start, VersionWalk::next, |key, version| version.summary(bucket, key))
 }
 
@@ -142,14 +158,18 @@ pub fn versions(
 ) -> Result<KeyPage<ObjectSummary>, MetadataError> {
     let mut older_than = match (after_version, ObjectKey::new(keys.bucket, &keys.after)) {
         (Some(ObjectVersion::Id(number)), _) => Some(*number),
-        (Some(ObjectVersion::Null), Ok(key)) => match NULL_VERSIONS.get(view, (key.bucket, key.text()))? {
-            // A null version without a row is either current or deleted, so skip none of the key's older versions.
-            None => {
-                let current_number = object::current(view, &key)?.and_then(|current| Some(current.bytes()?.created));
-                Some(current_number.unwrap_or(CommitNumber(u64::MAX)))
+        (Some(ObjectVersion::Null), Ok(key)) => {
+            match NULL_VERSIONS.get(view, (key.bucket, key.text()))? {
+                // A null version without a row is either current or deleted, so skip none of the
+                // key's older versions.
+                None => {
+                    let current_number = object::current(view, &key)?
+                        .and_then(|current| Some(current.bytes()?.created));
+                    Some(current_number.unwrap_or(CommitNumber(u64::MAX)))
+                }
+                number => number,
             }
-            number => number,
-        },
+        }
         _ => None,
     };
 
@@ -193,7 +213,8 @@ pub fn describe_multipart(key: String, id: MultipartId, record: MultipartRecord)
 
 /// Fills one page of a listing, and folds keys into common prefixes.
 ///
-/// `start` opens a walk after a key, `next` advances the walk, and `describe` converts an entry into a page item.
+/// `start` opens a walk after a key, `next` advances the walk, and `describe` converts an entry
+/// into a page item.
 fn page<W, F, T>(
     bucket: &BucketInfo,
     keys: &KeySelection,
@@ -201,8 +222,13 @@ fn page<W, F, T>(
     next: impl Fn(&mut W) -> Result<Listed<F>, StateError>,
     describe: impl Fn(String, F) -> T,
 ) -> Result<KeyPage<T>, StateError> {
-    let mut page =
-        KeyPage { owner: bucket.owner.clone(), items: Vec::new(), more: false, passed: None, hidden: None.into() };
+    let mut page = KeyPage {
+        owner: bucket.owner.clone(),
+        items: Vec::new(),
+        more: false,
+        passed: None,
+        hidden: None.into(),
+    };
     if keys.prefix.len() > NAME_BYTES_MAX {
         return Ok(page);
     }
@@ -230,7 +256,8 @@ fn page<W, F, T>(
             (_, Some(entry)) => KeyItem::One(describe(key, entry)),
             (common, None) => {
                 skipped_keys += 1;
-                // End the page after too many skipped keys, but not within a common prefix: the next page would omit that prefix.
+                // End the page after too many skipped keys, but not within a common prefix: the
+                // next page would omit that prefix.
                 if skipped_keys >= PASSED_KEYS_MAX && common.is_none() {
                     return Ok(KeyPage { more: true, passed: Some(key), ..page });
                 }

@@ -24,7 +24,8 @@ pub struct UserRecord {
 
 /// The grants on one directory. The record exists only if there is at least one.
 ///
-/// There are at most [`DIRECTORY_GRANTS_MAX`](crate::limit::DIRECTORY_GRANTS_MAX), and each gives at least one right.
+/// There are at most [`DIRECTORY_GRANTS_MAX`](crate::limit::DIRECTORY_GRANTS_MAX), and each gives
+/// at least one right.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryGrants(pub BTreeMap<Principal, Rights>);
 
@@ -77,11 +78,20 @@ impl Key for Resource {
 
     fn read(key: &mut &[u8]) -> Option<Resource> {
         use Resource::{
-            Buckets, DisplacedBytes, ExpiredLocks, InodeReservations, LargeResultBytes, Locks, Sessions,
-            UnreportedBytes,
+            Buckets, DisplacedBytes, ExpiredLocks, InodeReservations, LargeResultBytes, Locks,
+            Sessions, UnreportedBytes,
         };
-        [Sessions, Locks, InodeReservations, UnreportedBytes, LargeResultBytes, DisplacedBytes, Buckets, ExpiredLocks]
-            .get(u32::read(key)? as usize)
-            .copied()
+        [
+            Sessions,
+            Locks,
+            InodeReservations,
+            UnreportedBytes,
+            LargeResultBytes,
+            DisplacedBytes,
+            Buckets,
+            ExpiredLocks,
+        ]
+        .get(u32::read(key)? as usize)
+        .copied()
     }
 }

@@ -36,10 +36,12 @@ pub enum BlobState {
     Stored {
         /// The size of the blob in bytes.
         length: u64,
-        /// The version that the blob was committed to, while it exists. The `USES` table lists the other versions that use the blob.
+        /// The version that the blob was committed to, while it exists. The `USES` table lists the
+        /// other versions that use the blob.
         first_user: Option<VersionId>,
     },
-    /// A metadata recovery closed the upload. Its chunks are kept, because it may have been committed after the recovered state was saved.
+    /// A metadata recovery closed the upload. Its chunks are kept, because it may have been
+    /// committed after the recovered state was saved.
     Abandoned,
     /// The blob has no references, and is in the queue of freed blobs.
     Freed {
@@ -48,7 +50,8 @@ pub enum BlobState {
     },
 }
 
-/// A blob that is not committed yet. It counts its reported chunks, so that a commit need not read them.
+/// A blob that is not committed yet. It counts its reported chunks, so that a commit need not read
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenBlob {
     /// The random id of the upload. Only its owner knows this id.
@@ -63,7 +66,8 @@ pub struct OpenBlob {
     pub highest: Option<ChunkIndex>,
     /// The reported chunk that is shorter than the chunk size, if there is one.
     pub short: Option<ShortChunk>,
-    /// The value of [`Counters::losses`](super::Counters::losses) when the upload was opened. If the counter is unchanged, no reported replica was lost.
+    /// The value of [`Counters::losses`](super::Counters::losses) when the upload was opened. If
+    /// the counter is unchanged, no reported replica was lost.
     pub losses: u64,
 }
 
@@ -119,7 +123,8 @@ impl OpenBlob {
 
     /// Returns the maximum number of groups that can have a placement.
     ///
-    /// These are all groups up to the last reported chunk, plus [`GROUPS_AHEAD_MAX`]. This bounds the number of unused groups that a commit has to delete.
+    /// These are all groups up to the last reported chunk, plus [`GROUPS_AHEAD_MAX`]. This bounds
+    /// the number of unused groups that a commit has to delete.
     pub fn groups_max(&self) -> u32 {
         let started_groups = self.highest.map_or(0, |highest| highest.group().0 + 1);
         started_groups.saturating_add(GROUPS_AHEAD_MAX)
@@ -170,7 +175,9 @@ impl BlobRecord {
     pub fn chunk_length(&self, index: ChunkIndex) -> u32 {
         match &self.state {
             BlobState::Open(open) => open.chunk_length(index, self.chunk_size),
-            BlobState::Stored { length, .. } => self.chunk_size.chunk_length(*length, u64::from(index.0)),
+            BlobState::Stored { length, .. } => {
+                self.chunk_size.chunk_length(*length, u64::from(index.0))
+            }
             BlobState::Abandoned | BlobState::Freed { .. } => self.chunk_size.bytes(),
         }
     }

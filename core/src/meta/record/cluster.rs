@@ -4,7 +4,9 @@ use crate::build::Build;
 use crate::checksum::Digest;
 use crate::format::{Added, FormatLevel};
 use crate::id::NodeName;
-use crate::id::{BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, KeyId, NodeId, Role, StoreId};
+use crate::id::{
+    BlobNumber, BootId, ChunkId, ClusterIdentity, Epoch, Incarnation, KeyId, NodeId, Role, StoreId,
+};
 use crate::location::Location;
 use crate::model::{CopyReason, NodeMode, Signer};
 use crate::settings::ClusterSettings;
@@ -22,7 +24,8 @@ pub struct ClusterRecord {
     pub cluster: ClusterIdentity,
     /// Blob numbers that an earlier metadata history may have used, oldest first.
     ///
-    /// These are the numbers that recoveries skipped, and the numbers that were reserved for small files at the time. A number that has a blob record belongs to the current history.
+    /// These are the numbers that recoveries skipped, and the numbers that were reserved for small
+    /// files at the time. A number that has a blob record belongs to the current history.
     pub skipped: Vec<Range<BlobNumber>>,
     /// The periods of cluster time that metadata recoveries skipped, oldest first.
     pub skipped_time: Vec<Range<ClusterTime>>,
@@ -49,11 +52,14 @@ pub struct NodeRecord {
     pub boot: BootId,
     /// The address at which others reach the node.
     pub address: SocketAddr,
-    /// How often the node registered with a different data directory. Replicas from an older generation do not count.
+    /// How often the node registered with a different data directory. Replicas from an older
+    /// generation do not count.
     pub generation: u32,
-    /// How often the node was allowed to delete surplus replicas. Each time invalidates the receipts of earlier repair orders that target this node.
+    /// How often the node was allowed to delete surplus replicas. Each time invalidates the
+    /// receipts of earlier repair orders that target this node.
     pub drops: u32,
-    /// The mode that an operator set. A removed node keeps its record, so that its generation never repeats.
+    /// The mode that an operator set. A removed node keeps its record, so that its generation never
+    /// repeats.
     pub mode: NodeMode,
     /// The node's failure domains.
     pub location: Location,
@@ -82,7 +88,8 @@ pub struct ReceiptRecord {
     pub at: ClusterTime,
     /// The id of the chunk.
     pub chunk: ChunkId,
-    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
+    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
+    /// epoch.
     pub epoch: Epoch,
     /// The storage node that read its replica and reported the result.
     pub source: NodeId,
@@ -142,7 +149,9 @@ impl Caller {
     #[must_use]
     pub fn level(&self) -> FormatLevel {
         match self {
-            Caller::Cluster | Caller::Client(_) | Caller::Admin(_) | Caller::Signed { .. } => FormatLevel::FIRST,
+            Caller::Cluster | Caller::Client(_) | Caller::Admin(_) | Caller::Signed { .. } => {
+                FormatLevel::FIRST
+            }
             Caller::Certified { .. } => FormatLevel::SECOND,
         }
     }
@@ -156,7 +165,9 @@ impl Caller {
             Role::Client => Caller::Client(name.to_owned()),
             Role::Admin => Caller::Admin(name.to_owned()),
             Role::Metadata => Caller::Admin(format!("{role}/{name}")),
-            Role::Storage | Role::Gateway | Role::Host | Role::Joiner => Caller::Client(format!("{role}/{name}")),
+            Role::Storage | Role::Gateway | Role::Host | Role::Joiner => {
+                Caller::Client(format!("{role}/{name}"))
+            }
         }
     }
 
@@ -173,7 +184,10 @@ impl Caller {
     /// Returns true if the caller passes every check of rights.
     #[must_use]
     pub fn is_privileged(&self) -> bool {
-        matches!(self, Caller::Cluster | Caller::Admin(_) | Caller::Certified { is_admin: true, .. })
+        matches!(
+            self,
+            Caller::Cluster | Caller::Admin(_) | Caller::Certified { is_admin: true, .. }
+        )
     }
 
     /// Returns the name of the caller, for tokens and events.

@@ -28,13 +28,15 @@ pub struct Counters {
     pub sessions: u64,
     /// Number of files that have a name. A file with several hard links counts once.
     pub files: u64,
-    /// Total size of named files, older object versions and multipart parts, in bytes, without replication.
+    /// Total size of named files, older object versions and multipart parts, in bytes, without
+    /// replication.
     pub file_bytes: u64,
     /// Number of chunks in all groups that were reported as durable.
     pub chunks: u64,
     /// Number of open uploads.
     pub open_uploads: u64,
-    /// Number of buckets with versioning. While it is zero, file operations skip the search for an enclosing bucket.
+    /// Number of buckets with versioning. While it is zero, file operations skip the search for an
+    /// enclosing bucket.
     pub versioned_buckets: u64,
     /// Number of storage nodes, excluding removed ones.
     pub storage_nodes: u64,
@@ -44,10 +46,11 @@ pub struct Counters {
     pub revocations: u64,
     /// Total size of the stored request results in bytes, including their keys.
     pub request_bytes: u64,
-    /// When the oldest request with a kept result was executed, in cluster time. Absent if none is kept.
+    /// When the oldest request with a kept result was executed, in cluster time. Absent if none is
+    /// kept.
     pub oldest_request: Option<ClusterTime>,
-    /// Results of requests that were executed before this cluster time may no longer be kept. A retry of
-    /// such a request is refused.
+    /// Results of requests that were executed before this cluster time may no longer be kept. A
+    /// retry of such a request is refused.
     pub forgotten_before: ClusterTime,
     /// Number of replicas that repair has created.
     pub copies_made: u64,
@@ -59,11 +62,14 @@ pub struct Counters {
     pub first_in_trash: [ClusterTime; 4],
     /// Freed blobs before this queue position should be deleted soon.
     ///
-    /// Either a user purged some of them, or they hold a lot of displaced data. The leader requests the backup that must precede their deletion.
+    /// Either a user purged some of them, or they hold a lot of displaced data. The leader requests
+    /// the backup that must precede their deletion.
     pub urgent_before: u64,
-    /// Total size of the displaced blobs and aborted uploads that were freed since `urgent_before` was set, in bytes, without replication.
+    /// Total size of the displaced blobs and aborted uploads that were freed since `urgent_before`
+    /// was set, in bytes, without replication.
     pub displaced_bytes: u64,
-    /// Freed blobs before this queue position have no group records left, so storage nodes can delete their chunks.
+    /// Freed blobs before this queue position have no group records left, so storage nodes can
+    /// delete their chunks.
     pub next_deletable: u64,
     /// Total size of the files and versions in the trash, in bytes.
     pub removed_bytes: u64,
@@ -71,7 +77,8 @@ pub struct Counters {
     pub freed_bytes: u64,
     /// Counts the events that may have left a chunk with too few replicas for the write quorum.
     ///
-    /// Examples are a node that registers with another data directory, and a missing or damaged replica. A commit checks the replicas of its chunks only if this counter has changed.
+    /// Examples are a node that registers with another data directory, and a missing or damaged
+    /// replica. A commit checks the replicas of its chunks only if this counter has changed.
     pub losses: u64,
     /// Blob numbers that metadata leaders have reserved for small files, oldest first.
     pub reserved: Vec<ReservedIds>,

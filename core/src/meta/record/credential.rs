@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 pub struct OriginRecord {
     /// The credential's creator.
     pub maker: Maker,
-    /// The creation time, by the leader's clock. Only the recovery key can backdate it, to the time of its signature.
+    /// The creation time, by the leader's clock. Only the recovery key can backdate it, to the time
+    /// of its signature.
     pub made: WallTime,
     /// The creation time in cluster time, which every recovery advances.
     pub time: ClusterTime,
@@ -38,7 +39,8 @@ pub struct ReplacedSigners {
     pub keys: BTreeSet<KeyId>,
     /// The length of the revocation list after these keys were added.
     pub listed: u64,
-    /// The storage nodes that have not yet saved the newly signed list. The record is deleted when this set is empty.
+    /// The storage nodes that have not yet saved the newly signed list. The record is deleted when
+    /// this set is empty.
     pub awaited: BTreeSet<NodeId>,
 }
 

@@ -57,7 +57,8 @@ pub struct ChangeRecord {
     pub trash: TrashKey,
     /// The user who made the change.
     pub user: String,
-    /// The size of the blobs that the change left unused, in bytes. They are charged to `user` until the change expires.
+    /// The size of the blobs that the change left unused, in bytes. They are charged to `user`
+    /// until the change expires.
     pub unused_bytes: u64,
 }
 
@@ -65,7 +66,11 @@ impl ExtentRecord {
     /// Returns the part of this extent that is in `span`.
     pub fn within(&self, span: FileSpan) -> Option<ExtentRecord> {
         let part = self.span.overlap(span)?;
-        Some(ExtentRecord { span: part, from: self.from + (part.offset - self.span.offset), ..*self })
+        Some(ExtentRecord {
+            span: part,
+            from: self.from + (part.offset - self.span.offset),
+            ..*self
+        })
     }
 
     /// Returns the range of the extent's last byte. The extent counts against that range's limit.
@@ -73,7 +78,8 @@ impl ExtentRecord {
         (self.span.end() - 1) / RANGE_BYTES
     }
 
-    /// Returns the range under which this extent is kept when it is displaced, or [`SEVERAL_RANGES`].
+    /// Returns the range under which this extent is kept when it is displaced, or
+    /// [`SEVERAL_RANGES`].
     pub fn displaced_in(&self) -> u64 {
         let first_range = self.span.offset / RANGE_BYTES;
         let last_range = self.counted_in();
@@ -85,7 +91,8 @@ impl Record for ExtentRecord {
     const VERSION: u8 = 1;
 
     fn is_sound(&self) -> bool {
-        self.span.length > 0 && self.from.max(self.span.offset).checked_add(self.span.length).is_some()
+        self.span.length > 0
+            && self.from.max(self.span.offset).checked_add(self.span.length).is_some()
     }
 }
 

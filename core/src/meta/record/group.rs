@@ -1,11 +1,13 @@
 //! The record of a chunk group: its assigned storage nodes, its checksums and its replicas.
 //!
-//! A *placement* is the list of storage nodes that are assigned to the group. When other nodes are assigned, the group
-//! gets a new placement with a higher *epoch*. Older placements are kept while they have chunks. If such a chunk is
-//! written again, it moves to the current placement, and its old replicas no longer count. Sets of chunks are bit masks
-//! over the positions in the group.
+//! A *placement* is the list of storage nodes that are assigned to the group. When other nodes are
+//! assigned, the group gets a new placement with a higher *epoch*. Older placements are kept while
+//! they have chunks. If such a chunk is written again, it moves to the current placement, and its
+//! old replicas no longer count. Sets of chunks are bit masks over the positions in the group.
 //!
-//! A damaged or missing replica is removed from the record, unless it is the chunk's last one. The last replica is marked *bad* instead: it does not count, but readers still try it. It counts again if its node reads it back intact, and it is dropped once the chunk has another replica.
+//! A damaged or missing replica is removed from the record, unless it is the chunk's last one. The
+//! last replica is marked *bad* instead: it does not count, but readers still try it. It counts
+//! again if its node reads it back intact, and it is dropped once the chunk has another replica.
 
 use crate::checksum::Digest;
 use crate::erasure::Coding;
@@ -25,7 +27,8 @@ pub struct GroupRecord {
     checksums: Vec<Digest>,
     /// The replicas on each node, in the order in which the nodes were first reported.
     holders: Vec<NodeCopies>,
-    /// True once a storage node was allowed to delete a surplus replica. Late upload reports are then ignored, because they could name the deleted replica.
+    /// True once a storage node was allowed to delete a surplus replica. Late upload reports are
+    /// then ignored, because they could name the deleted replica.
     closed: bool,
     /// The erasure coding state. A data group and its parity group store the same value.
     pub coding: Added<2, Option<Coding>>,
@@ -34,10 +37,11 @@ pub struct GroupRecord {
 /// The storage nodes that are assigned to a group of chunks in one epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// The epoch of this placement. It increases when other storage nodes are assigned to the group.
+    /// The epoch of this placement. It increases when other storage nodes are assigned to the
+    /// group.
     pub epoch: Epoch,
-    /// The assigned storage nodes. The chunk at position *i* of the group is sent to `nodes[i % nodes.len()]`, its
-    /// primary, which forwards it to the others.
+    /// The assigned storage nodes. The chunk at position *i* of the group is sent to
+    /// `nodes[i % nodes.len()]`, its primary, which forwards it to the others.
     pub nodes: Vec<PlacedNode>,
     /// The reported chunks that were written in this epoch.
     pub chunks: ChunkMask,
@@ -48,7 +52,8 @@ pub struct Placement {
 pub struct PlacedNode {
     /// The id of the storage node.
     pub node: NodeId,
-    /// The generation of the node's store (data directory). It increases when the node registers with another store.
+    /// The generation of the node's store (data directory). It increases when the node registers
+    /// with another store.
     pub generation: u32,
 }
 
@@ -62,9 +67,12 @@ pub struct NodeCopies {
     pub generation: u32,
     /// The chunks that have a replica on the node.
     pub held: ChunkMask,
-    /// The chunks whose last replica is on this node but is damaged or missing. Disjoint from `held`.
+    /// The chunks whose last replica is on this node but is damaged or missing. Disjoint from
+    /// `held`.
     pub bad: ChunkMask,
-    /// The chunks that the node checked during the incarnation `verified_in`. The check passed for chunks in `held`, and failed for chunks in `bad`. Read this field through [`NodeCopies::verified_by`].
+    /// The chunks that the node checked during the incarnation `verified_in`. The check passed for
+    /// chunks in `held`, and failed for chunks in `bad`. Read this field through
+    /// [`NodeCopies::verified_by`].
     pub verified: ChunkMask,
     /// The node incarnation that checked the replicas in `verified`.
     pub verified_in: Incarnation,
@@ -74,24 +82,41 @@ pub struct NodeCopies {
 #[derive(Serialize, Deserialize)]
 struct StoredCopies {
     placed: PlacedNode,
-    /// `held` in the low 16 bits and `bad` in the high 16 bits. `bad` is usually zero, and then takes no space in the encoding.
+    /// `held` in the low 16 bits and `bad` in the high 16 bits. `bad` is usually zero, and then
+    /// takes no space in the encoding.
     held_and_bad: u32,
     verified: ChunkMask,
     verified_in: Incarnation,
 }
 
 impl From<NodeCopies> for StoredCopies {
-    fn from(NodeCopies { node, generation, held, bad, verified, verified_in }: NodeCopies) -> StoredCopies {
+    fn from(
+        NodeCopies { node, generation, held, bad, verified, verified_in }: NodeCopies,
+    ) -> StoredCopies {
         let held_and_bad = u32::from(held.0) | u32::from(bad.0) << u16::BITS;
-        StoredCopies { placed: PlacedNode { node, generation }, held_and_bad, verified, verified_in }
+        StoredCopies {
+            placed: PlacedNode { node, generation },
+            held_and_bad,
+            verified,
+            verified_in,
+        }
     }
 }
 
 impl From<StoredCopies> for NodeCopies {
-    fn from(StoredCopies { placed, held_and_bad, verified, verified_in }: StoredCopies) -> NodeCopies {
+    fn from(
+        StoredCopies { placed, held_and_bad, verified, verified_in }: StoredCopies,
+    ) -> NodeCopies {
         let held = ChunkMask(held_and_bad as u16);
         let bad = ChunkMask((held_and_bad >> u16::BITS) as u16);
-        NodeCopies { node: placed.node, generation: placed.generation, held, bad, verified, verified_in }
+        NodeCopies {
+            node: placed.node,
+            generation: placed.generation,
+            held,
+            bad,
+            verified,
+            verified_in,
+        }
     }
 }
 
@@ -126,10 +151,13 @@ impl GroupRecord {
 
     /// Returns the chunks of the group that were reported as durable.
     pub fn known(&self) -> ChunkMask {
-        self.placements.iter().fold(ChunkMask::EMPTY, |known, placement| known.union(placement.chunks))
+        self.placements
+            .iter()
+            .fold(ChunkMask::EMPTY, |known, placement| known.union(placement.chunks))
     }
 
-    /// Returns the placement in which the chunk at position `slot` was written, if the chunk was reported.
+    /// Returns the placement in which the chunk at position `slot` was written, if the chunk was
+    /// reported.
     pub fn placement_of(&self, slot: u32) -> Option<&Placement> {
         self.placements.iter().find(|placement| placement.chunks.has(slot))
     }
@@ -170,7 +198,8 @@ impl GroupRecord {
         for placement in &mut self.placements {
             placement.chunks = placement.chunks.without(mask);
         }
-        self.placements.retain(|placement| placement.epoch == current_epoch || !placement.chunks.is_empty());
+        self.placements
+            .retain(|placement| placement.epoch == current_epoch || !placement.chunks.is_empty());
         if let Some(placement) = self.placements.last_mut() {
             placement.chunks = placement.chunks.union(mask);
         }
@@ -178,10 +207,12 @@ impl GroupRecord {
 
     /// Adds replicas of the chunk at position `slot`.
     ///
-    /// A replica on a node's newer store (data directory) replaces all of that node's replicas on the older store. A replica is ignored if it is on an outdated store or is marked bad.
+    /// A replica on a node's newer store (data directory) replaces all of that node's replicas on
+    /// the older store. A replica is ignored if it is on an outdated store or is marked bad.
     pub fn add_holders(&mut self, slot: u32, nodes: &[PlacedNode]) {
-        let is_bad =
-            |placed: &PlacedNode| self.holders.iter().any(|holder| holder.is_on(*placed) && holder.bad.has(slot));
+        let is_bad = |placed: &PlacedNode| {
+            self.holders.iter().any(|holder| holder.is_on(*placed) && holder.bad.has(slot))
+        };
         let nodes: Vec<&PlacedNode> = nodes.iter().filter(|placed| !is_bad(placed)).collect();
         if !nodes.is_empty() {
             self.forget_bad(slot);
@@ -191,7 +222,9 @@ impl GroupRecord {
         for placed in nodes {
             match self.holders.iter_mut().find(|holder| holder.node == placed.node) {
                 Some(holder) if holder.generation > placed.generation => {}
-                Some(holder) if holder.generation == placed.generation => holder.held = holder.held.union(mask),
+                Some(holder) if holder.generation == placed.generation => {
+                    holder.held = holder.held.union(mask)
+                }
                 Some(holder) => *holder = NodeCopies::new(*placed, mask),
                 None => self.holders.push(NodeCopies::new(*placed, mask)),
             }
@@ -212,7 +245,8 @@ impl GroupRecord {
 
     /// Marks a node's replica of a chunk as bad.
     ///
-    /// `checked_in` is the node's incarnation if the node checked the replica on the leader's order.
+    /// `checked_in` is the node's incarnation if the node checked the replica on the leader's
+    /// order.
     pub fn mark_bad(&mut self, slot: u32, placed: PlacedNode, checked_in: Option<Incarnation>) {
         let Some(holder) = self.recorded_on(slot, placed) else { return };
 
@@ -256,7 +290,8 @@ impl GroupRecord {
         self.closed = true;
     }
 
-    /// Returns true if late upload reports must be ignored, because they could name deleted replicas.
+    /// Returns true if late upload reports must be ignored, because they could name deleted
+    /// replicas.
     pub fn is_closed(&self) -> bool {
         self.closed
     }
@@ -331,9 +366,13 @@ impl Placement {
         Some(self.nodes[index].node)
     }
 
-    /// Returns these nodes with their generations, or `None` if one of them is not assigned to the group.
+    /// Returns these nodes with their generations, or `None` if one of them is not assigned to the
+    /// group.
     pub fn select(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<Vec<PlacedNode>> {
-        nodes.into_iter().map(|node| self.nodes.iter().find(|placed| placed.node == node).copied()).collect()
+        nodes
+            .into_iter()
+            .map(|node| self.nodes.iter().find(|placed| placed.node == node).copied())
+            .collect()
     }
 }
 
@@ -343,15 +382,20 @@ impl Record for GroupRecord {
 
     fn is_sound(&self) -> bool {
         let reported_chunks = self.known();
-        let placed_chunk_count: u32 = self.placements.iter().map(|placement| placement.chunks.count()).sum();
+        let placed_chunk_count: u32 =
+            self.placements.iter().map(|placement| placement.chunks.count()).sum();
         let Some((_, older_placements)) = self.placements.split_last() else { return false };
 
         // The counts are equal only if each chunk is in exactly one placement.
         let placements_are_sound = self.placements.is_sorted_by(|a, b| a.epoch < b.epoch)
             && older_placements.iter().all(|placement| !placement.chunks.is_empty())
             && placed_chunk_count == reported_chunks.count();
-        let holders_are_distinct =
-            || self.holders.iter().enumerate().all(|(i, a)| self.holders[..i].iter().all(|b| a.node != b.node));
+        let holders_are_distinct = || {
+            self.holders
+                .iter()
+                .enumerate()
+                .all(|(i, a)| self.holders[..i].iter().all(|b| a.node != b.node))
+        };
 
         placements_are_sound
             && self.coding.is_none_or(|coding| coding.shape.is_sound())

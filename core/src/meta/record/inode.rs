@@ -50,9 +50,11 @@ pub enum InodePlace {
     },
     /// The inode has no name, and is deleted when this trash item expires.
     Trash(TrashKey),
-    /// The inode's trash item has expired, but a session still claims the inode. It is charged to the item's marked directories.
+    /// The inode's trash item has expired, but a session still claims the inode. It is charged to
+    /// the item's marked directories.
     Held(MarkedDirectories),
-    /// The inode is an older version of an object, or a part of a multipart upload. It is charged to these marked directories.
+    /// The inode is an older version of an object, or a part of a multipart upload. It is charged
+    /// to these marked directories.
     Kept(MarkedDirectories),
 }
 
@@ -81,8 +83,8 @@ pub struct DirectoryState {
     pub entries: u64,
     /// Number of entries that are directories.
     pub subdirectories: u64,
-    /// Upper bound for the length of the longest path below the directory, in bytes. It never decreases. It shows whether a move
-    /// could make a name too long.
+    /// Upper bound for the length of the longest path below the directory, in bytes. It never
+    /// decreases. It shows whether a move could make a name too long.
     pub longest: u16,
     /// Like `longest`, but counts path components.
     pub deepest: u16,

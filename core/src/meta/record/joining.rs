@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 /// A machine that has joined the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostRecord {
-    /// The host's own key. Absent if a recovery lost the host's record and only its nodes have reconnected so far.
+    /// The host's own key. Absent if a recovery lost the host's record and only its nodes have
+    /// reconnected so far.
     pub key: Option<KeyId>,
     /// The host's nodes and their keys, including removed nodes.
     pub nodes: BTreeMap<NodeName, KeyId>,

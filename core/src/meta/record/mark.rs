@@ -23,7 +23,8 @@ pub struct Marks {
 
 /// The marked directories above a place in the tree, nearest first.
 ///
-/// Uploads, held files and trash items store this list. A stored list is never updated, so its directories may have been removed or moved.
+/// Uploads, held files and trash items store this list. A stored list is never updated, so its
+/// directories may have been removed or moved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MarkedDirectories(pub Vec<InodeId>);
 

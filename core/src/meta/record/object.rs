@@ -3,8 +3,8 @@
 use super::MarkedDirectories;
 use crate::id::InodeId;
 use crate::model::{
-    AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, MultipartId, ObjectLock, ObjectProperties,
-    Principal, PrivateKey, ReferenceRole, Rights,
+    AccessKeyInfo, BucketSettings, ChecksumKind, Digests, KeySecret, MultipartId, ObjectLock,
+    ObjectProperties, Principal, PrivateKey, ReferenceRole, Rights,
 };
 use crate::name::NameBytes;
 use crate::time::{ClusterTime, FileTime};
@@ -29,7 +29,8 @@ pub struct PolicyRights {
     pub principal: Principal,
     /// The rights that the policy names.
     pub wanted: Rights,
-    /// The rights in `wanted` that the principal did not have before. Removing the policy revokes them.
+    /// The rights in `wanted` that the principal did not have before. Removing the policy revokes
+    /// them.
     pub added: Rights,
 }
 
@@ -50,7 +51,8 @@ pub enum FormerName {
 /// The S3 metadata of a file version. Editing the file clears it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectRecord {
-    /// True if the version was stored while versioning was enabled. Otherwise it is its key's null version.
+    /// True if the version was stored while versioning was enabled. Otherwise it is its key's null
+    /// version.
     pub has_id: bool,
     /// The object's digests, if a gateway computed them.
     pub digests: Option<Digests>,

@@ -34,7 +34,8 @@ pub struct ExpiredSession {
     pub record: SessionRecord,
     /// When the session expired.
     pub since: ClusterTime,
-    /// The files that the session had locked. Each has an [`ExpiredLocks`] until another session locks it.
+    /// The files that the session had locked. Each has an [`ExpiredLocks`] until another session
+    /// locks it.
     pub locked: Vec<InodeId>,
     /// The files that the session held without a lock.
     pub held: Vec<InodeId>,

@@ -1,6 +1,7 @@
 //! The records of snapshots.
 //!
-//! Taking a snapshot copies nothing. Instead, the first later write to a row saves the old value as a *past row*.
+//! Taking a snapshot copies nothing. Instead, the first later write to a row saves the old value as
+//! a *past row*.
 
 use crate::id::{BlobNumber, CommitNumber, InodeId};
 use crate::meta::table::Key;
@@ -10,7 +11,8 @@ use crate::time::{ClusterTime, FileTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// A snapshot root: a directory that has or is being prepared for snapshots, a schedule or a mirror.
+/// A snapshot root: a directory that has or is being prepared for snapshots, a schedule or a
+/// mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootRecord {
     /// The numbers of the root's snapshots, oldest first.
@@ -19,7 +21,8 @@ pub struct RootRecord {
     pub user: Option<String>,
     /// How many of the root's snapshots were ever deleted.
     pub deletions: u64,
-    /// When a snapshot was last created or deleted. Cached listings are validated against this time.
+    /// When a snapshot was last created or deleted. Cached listings are validated against this
+    /// time.
     pub changed: FileTime,
     /// The schedule for automatic snapshots.
     pub schedule: SnapshotSchedule,
@@ -27,11 +30,13 @@ pub struct RootRecord {
     pub scheduled_at: Option<WallTime>,
     /// `scheduled_at` in cluster time.
     ///
-    /// Before the first scheduled snapshot, this is the time when the root was marked, was last checked, or got its schedule.
+    /// Before the first scheduled snapshot, this is the time when the root was marked, was last
+    /// checked, or got its schedule.
     pub since: ClusterTime,
     /// The inode at which the check for hard links resumes. Absent once the check is complete.
     pub unchecked_from: Option<InodeId>,
-    /// Snapshots with this number or a higher one have the same names, bytes and attributes as the live tree.
+    /// Snapshots with this number or a higher one have the same names, bytes and attributes as the
+    /// live tree.
     pub unchanged_since: CommitNumber,
     /// The root's role in a mirror, if any.
     pub mirror: Option<Mirror>,
@@ -54,7 +59,8 @@ pub enum PastKey {
 
 /// The saved value of a row.
 ///
-/// It applies to the snapshots after the previous past row, up to and including the snapshot in its key.
+/// It applies to the snapshots after the previous past row, up to and including the snapshot in its
+/// key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastRow {
     /// The encoded record. Absent if the row did not exist, or was outside of the root.
@@ -70,7 +76,8 @@ pub struct PastRow {
 pub struct PastNumbers(pub Vec<CommitNumber>);
 
 impl PastNumbers {
-    /// Returns the numbers from `first` on. The snapshot `first` reads the past row at the lowest of them.
+    /// Returns the numbers from `first` on. The snapshot `first` reads the past row at the lowest
+    /// of them.
     #[must_use]
     pub fn since(&self, first: CommitNumber) -> &[CommitNumber] {
         &self.0[self.0.partition_point(|number| *number < first)..]

@@ -24,7 +24,8 @@ pub enum Retention {
 
 impl Retention {
     /// All retentions, in the order of their keys.
-    pub const ALL: [Retention; 4] = [Retention::Grace, Retention::Brief, Retention::Purged, Retention::Expired];
+    pub const ALL: [Retention; 4] =
+        [Retention::Grace, Retention::Brief, Retention::Purged, Retention::Expired];
 }
 
 /// The position of an item in the trash. Items with the same retention expire in this order.
@@ -43,9 +44,11 @@ pub struct TrashKey {
 pub struct TrashRecord {
     /// The name, version or change that is kept.
     pub item: TrashItem,
-    /// The item's former location; absent if it never had a name, or was only displaced by an edit or a merge.
+    /// The item's former location; absent if it never had a name, or was only displaced by an edit
+    /// or a merge.
     pub origin: Option<TrashOrigin>,
-    /// The marked directories that were above the item. Empty for a [`TrashItem::Change`], which belongs to its file.
+    /// The marked directories that were above the item. Empty for a [`TrashItem::Change`], which
+    /// belongs to its file.
     pub marked: MarkedDirectories,
     /// The stored bytes that deleting the item frees. Until then, they are charged to `marked`.
     pub stored_bytes: u64,

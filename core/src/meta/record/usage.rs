@@ -1,7 +1,7 @@
 //! The records of usage: totals for each directory's tree, and charges for items outside of it.
 //!
-//! The numbers are signed, because the same types hold differences. They have 128 bits, because sparse files and copies can
-//! add up to more than 64.
+//! The numbers are signed, because the same types hold differences. They have 128 bits, because
+//! sparse files and copies can add up to more than 64.
 
 use crate::format::Added;
 use crate::model::{Quota, QuotaKind};
@@ -23,7 +23,8 @@ pub struct TreeUsage {
     pub linked: i128,
     /// The size of the files in bytes. Each file counts at its first link.
     pub bytes: i128,
-    /// The size of the blobs that the files use, in bytes and before redundancy. A shared blob counts for each file.
+    /// The size of the blobs that the files use, in bytes and before redundancy. A shared blob
+    /// counts for each file.
     pub stored_bytes: i128,
     /// The part of `stored_bytes` that no longer holds file data.
     pub unused_bytes: Added<2, i128>,
@@ -40,13 +41,14 @@ pub struct Amount {
 
 /// The usage of items that are outside of the tree but belong to a marked directory.
 ///
-/// Each upload, held file and trash item records the directories that it charged, and later refunds the same ones. Moves therefore never change charges.
+/// Each upload, held file and trash item records the directories that it charged, and later refunds
+/// the same ones. Moves therefore never change charges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Charges {
     /// The reservations of open uploads.
     pub reserved: Amount,
-    /// Files without a name that only a session keeps, and the older versions, delete markers, multipart uploads and parts in
-    /// buckets. They count as used.
+    /// Files without a name that only a session keeps, and the older versions, delete markers,
+    /// multipart uploads and parts in buckets. They count as used.
     pub held: Amount,
     /// The trash items that can be purged.
     pub trash: Amount,
@@ -54,7 +56,8 @@ pub struct Charges {
     pub purged: Amount,
 }
 
-/// A marked directory's charges. The record exists while any remain, even after the directory is removed.
+/// A marked directory's charges. The record exists while any remain, even after the directory is
+/// removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChargeRecord {
     /// The current totals.
@@ -66,11 +69,14 @@ pub struct ChargeRecord {
 /// An open upload's charges, as of its client's last request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadCharge {
-    /// The larger of the announced and the reported size. The upload reserves these bytes and one file.
+    /// The larger of the announced and the reported size. The upload reserves these bytes and one
+    /// file.
     pub reserved_bytes: u64,
-    /// The size of the chunks that are placed but not yet reported, in bytes. They are charged to the user.
+    /// The size of the chunks that are placed but not yet reported, in bytes. They are charged to
+    /// the user.
     pub unreported_bytes: u64,
-    /// The amount that the commit will free by replacing a file. Only this upload's quota checks subtract it.
+    /// The amount that the commit will free by replacing a file. Only this upload's quota checks
+    /// subtract it.
     pub credit: Amount,
 }
 
@@ -126,12 +132,22 @@ arithmetic! {
 
 impl TreeUsage {
     /// The usage of each additional hard link to a file.
-    pub const FURTHER_LINK: TreeUsage =
-        TreeUsage { files: 1, directories: 0, marked: 0, linked: 1, bytes: 0, stored_bytes: 0, unused_bytes: Added(0) };
+    pub const FURTHER_LINK: TreeUsage = TreeUsage {
+        files: 1,
+        directories: 0,
+        marked: 0,
+        linked: 1,
+        bytes: 0,
+        stored_bytes: 0,
+        unused_bytes: Added(0),
+    };
 
     /// Returns the part that quotas limit.
     pub fn amount(&self) -> Amount {
-        Amount { bytes: self.stored_bytes - *self.unused_bytes, files: self.files + self.directories }
+        Amount {
+            bytes: self.stored_bytes - *self.unused_bytes,
+            files: self.files + self.directories,
+        }
     }
 }
 

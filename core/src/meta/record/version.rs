@@ -1,7 +1,7 @@
 //! The records of versions: the bytes of a file.
 //!
-//! A version is one whole blob, or a set of extents. Edits in place, appends and merges change the extents, and the file keeps the
-//! version. Only a commit that replaces all bytes makes a new one.
+//! A version is one whole blob, or a set of extents. Edits in place, appends and merges change the
+//! extents, and the file keeps the version. Only a commit that replaces all bytes makes a new one.
 
 use super::{ObjectRecord, TrashKey};
 use crate::format::Added;
@@ -24,7 +24,8 @@ pub struct VersionId {
 /// One version of a file's contents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionRecord {
-    /// The commit that created the version. This number is unique to the version, and is also its first revision.
+    /// The commit that created the version. This number is unique to the version, and is also its
+    /// first revision.
     pub created: CommitNumber,
     /// The commit that last changed the bytes.
     pub commit: CommitNumber,
@@ -36,7 +37,8 @@ pub struct VersionRecord {
     pub user: String,
     /// The size in bytes.
     pub size: u64,
-    /// The chunk size of the upload that created the version. Without an upload, it is inherited from the base version.
+    /// The chunk size of the upload that created the version. Without an upload, it is inherited
+    /// from the base version.
     pub chunk_size: ChunkSize,
     /// Whether the bytes are one blob or a set of extents.
     pub layout: VersionLayout,
@@ -62,7 +64,8 @@ pub struct ExtentTotals {
     pub data_bytes: u64,
     /// The total size of the blobs that the extents refer to, in bytes.
     pub stored_bytes: u64,
-    /// By how much `stored_bytes` exceeds `data_bytes`. Absent if the last change was made at format level 1.
+    /// By how much `stored_bytes` exceeds `data_bytes`. Absent if the last change was made at
+    /// format level 1.
     pub unused_bytes: Added<2, Option<u64>>,
 }
 
@@ -77,7 +80,8 @@ pub struct OldVersion {
     pub redundancy: Redundancy,
     /// The trash item whose expiry removes this record.
     pub trash: TrashKey,
-    /// The file's extended attributes when the version was replaced. Absent if that happened at format level 1.
+    /// The file's extended attributes when the version was replaced. Absent if that happened at
+    /// format level 1.
     pub extended: Added<2, Option<ExtendedAttributes>>,
 }
 
@@ -98,9 +102,12 @@ impl VersionRecord {
     /// Returns the totals of the version's extents. A whole blob counts as one extent.
     pub fn totals(&self) -> ExtentTotals {
         match self.layout {
-            VersionLayout::Whole(_) => {
-                ExtentTotals { count: 1, data_bytes: self.size, stored_bytes: self.size, unused_bytes: None.into() }
-            }
+            VersionLayout::Whole(_) => ExtentTotals {
+                count: 1,
+                data_bytes: self.size,
+                stored_bytes: self.size,
+                unused_bytes: None.into(),
+            },
             VersionLayout::Extents(totals) => totals,
         }
     }

@@ -34,7 +34,11 @@ pub fn page(
     };
 
     // Read a snapshot's file through that snapshot's view of the state.
-    let snapshot_view = if let ReferenceRecord::Past(file) = &reference.record { Some(file.view(view)) } else { None };
+    let snapshot_view = if let ReferenceRecord::Past(file) = &reference.record {
+        Some(file.view(view))
+    } else {
+        None
+    };
     let view = snapshot_view.as_ref().map_or(view, |snapshot_view| snapshot_view);
 
     let key = |blob| (version.created, blob);
@@ -43,7 +47,8 @@ pub fn page(
     let is_full_page = shares.len() == LIST_PAGE_MAX;
     let next = if is_full_page { shares.last().map(|((_, blob), _)| *blob) } else { None };
 
-    // A blob that only displaced extents use belongs to the displaced reference. All others belong to the version.
+    // A blob that only displaced extents use belongs to the displaced reference. All others belong
+    // to the version.
     let is_displaced = matches!(reference.id, ReferenceId::Displaced(..));
     let mut blobs = Vec::new();
     for ((_, blob), share) in shares {
@@ -60,7 +65,8 @@ fn describe(number: BlobNumber, record: &BlobRecord) -> KeptBlob {
     let size = match &record.state {
         BlobState::Stored { length, .. } => *length,
         BlobState::Open(open) => open.highest.map_or(0, |last_chunk| {
-            u64::from(last_chunk.0) * u64::from(record.chunk_size.bytes()) + u64::from(record.chunk_length(last_chunk))
+            u64::from(last_chunk.0) * u64::from(record.chunk_size.bytes())
+                + u64::from(record.chunk_length(last_chunk))
         }),
         BlobState::Abandoned | BlobState::Freed { .. } => 0,
     };

@@ -10,34 +10,44 @@ use crate::meta::record::{InodeBody, InodeRecord, OldVersion};
 use crate::meta::state::{BLOBS, OLD_VERSIONS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{path, replication};
-use crate::model::{ChangedReplication, EventPlace, ReferenceKind, Replication, SetReferenceCopies};
+use crate::model::{
+    ChangedReplication, EventPlace, ReferenceKind, Replication, SetReferenceCopies,
+};
 use crate::quorum::Redundancy;
 use crate::refusal::Refusal;
 
 /// Changes a reference's replica count. Repair then creates or deletes replicas.
 ///
 /// The count of a locked version cannot be lowered.
-pub fn set(tx: &mut Transaction<'_>, request: &SetReferenceCopies) -> Result<ChangedReplication, MetadataError> {
+pub fn set(
+    tx: &mut Transaction<'_>,
+    request: &SetReferenceCopies,
+) -> Result<ChangedReplication, MetadataError> {
     let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
-    let reference = FoundReference::read(&tx.state, &grace, request.reference)?.ok_or(Refusal::NotFound)?;
+    let reference =
+        FoundReference::read(&tx.state, &grace, request.reference)?.ok_or(Refusal::NotFound)?;
     if !reference.role.kind().follows_replication() {
         return Err(Refusal::NotFound.into());
     }
     if reference.role.kind() == ReferenceKind::OlderVersion && reference.kept.is_none() {
-        // The version is not indexed yet after an upgrade, so its key is unknown. A retry succeeds soon.
+        // The version is not indexed yet after an upgrade, so its key is unknown. A retry succeeds
+        // soon.
         return Err(Refusal::Unavailable.into());
     }
 
     let name = reference.name(&tx.state)?;
     let before = reference.record.copies();
 
-    // Validate the new count. The default is inherited from the directory that the file is or was in.
-    let past_file = if let ReferenceRecord::Past(file) = &reference.record { Some(file) } else { None };
+    // Validate the new count. The default is inherited from the directory that the file is or was
+    // in.
+    let past_file =
+        if let ReferenceRecord::Past(file) = &reference.record { Some(file) } else { None };
     let live_name = match past_file {
         Some(file) => file.former_name(&tx.state)?,
         None => name.clone(),
     };
-    let inherited = replication::inherited(&tx.state, path::last_directory(&tx.state, &live_name.into())?)?;
+    let inherited =
+        replication::inherited(&tx.state, path::last_directory(&tx.state, &live_name.into())?)?;
     let copies = replication::allowed(&tx.state, request.copies, inherited)?;
     let redundancy = Redundancy::Copies(copies);
 
@@ -53,7 +63,11 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetReferenceCopies) -> Result<Cha
             if copies < before {
                 retention::check_unlocked(tx, &file, false)?;
             }
-            inodes::put(tx, inode, &InodeRecord { body: InodeBody::File(version, redundancy), ..file })?;
+            inodes::put(
+                tx,
+                inode,
+                &InodeRecord { body: InodeBody::File(version, redundancy), ..file },
+            )?;
             inode
         }
         ReferenceRecord::Old(inode, old) => {

@@ -1,6 +1,8 @@
 //! Abandons references whose bytes are lost.
 //!
-//! A file or version moves to the trash as if it were deleted, so it can be restored if a replica returns. A locked version stays in place. Both get a row in `GIVEN_UP`, so that they raise no alarm and block no drain. Repair still maintains every chunk that has a replica.
+//! A file or version moves to the trash as if it were deleted, so it can be restored if a replica
+//! returns. A locked version stays in place. Both get a row in `GIVEN_UP`, so that they raise no
+//! alarm and block no drain. Repair still maintains every chunk that has a replica.
 
 use crate::id::{InodeId, NodeId};
 use crate::location::Domains;
@@ -15,8 +17,8 @@ use crate::meta::state::{GIVEN_UP, PARTS, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::{removal, versioning};
 use crate::model::{
-    AbortUpload, DeleteFile, EventPlace, GiveUp, GivenUp, ObjectKey, ObjectVersion, ReferenceFate, ReferenceId,
-    ReferenceRole,
+    AbortUpload, DeleteFile, EventPlace, GiveUp, GivenUp, ObjectKey, ObjectVersion, ReferenceFate,
+    ReferenceId, ReferenceRole,
 };
 use crate::name::FileName;
 use crate::refusal::Refusal;
@@ -29,12 +31,16 @@ use std::collections::BTreeSet;
 pub struct AbandonReference {
     /// The administrator's request.
     pub request: GiveUp,
-    /// The storage nodes that are not dead, or are in maintenance. A chunk that can be read or decoded from them is not lost.
+    /// The storage nodes that are not dead, or are in maintenance. A chunk that can be read or
+    /// decoded from them is not lost.
     pub present: BTreeSet<NodeId>,
 }
 
 /// Abandons a reference, if it uses the group named in the request and that group has a lost chunk.
-pub fn give_up(tx: &mut Transaction<'_>, command: &AbandonReference) -> Result<GivenUp, MetadataError> {
+pub fn give_up(
+    tx: &mut Transaction<'_>,
+    command: &AbandonReference,
+) -> Result<GivenUp, MetadataError> {
     let GiveUp { reference: id, lost: lost_group } = command.request;
     let reference = existing(tx, id)?;
     if !reference.keeps(&tx.state, lost_group.0)? {
@@ -42,9 +48,11 @@ pub fn give_up(tx: &mut Transaction<'_>, command: &AbandonReference) -> Result<G
     }
 
     let domains_if_present = |node| command.present.contains(&node).then(Domains::default);
-    let lacks_chunk =
-        |group: &GroupFacts| group.chunks.iter().any(|chunk| group.worth(chunk, &domains_if_present).copies == 0);
-    let has_lost_chunk = group_facts::group_facts(&tx.state, &[lost_group])?.iter().any(lacks_chunk);
+    let lacks_chunk = |group: &GroupFacts| {
+        group.chunks.iter().any(|chunk| group.worth(chunk, &domains_if_present).copies == 0)
+    };
+    let has_lost_chunk =
+        group_facts::group_facts(&tx.state, &[lost_group])?.iter().any(lacks_chunk);
 
     let name = reference.name(&tx.state)?;
     let place = EventPlace::new(id.inode().unwrap_or(InodeId::ROOT), name.as_bytes());
@@ -53,9 +61,14 @@ pub fn give_up(tx: &mut Transaction<'_>, command: &AbandonReference) -> Result<G
     }
 
     tx.usage.allowance = QuotaAllowance::Unlimited;
-    let fate = if is_locked(tx, &reference)? { ReferenceFate::Locked } else { remove(tx, &reference, name)? };
+    let fate = if is_locked(tx, &reference)? {
+        ReferenceFate::Locked
+    } else {
+        remove(tx, &reference, name)?
+    };
 
-    // Mark the version as abandoned, unless the file still has another hard link, where its loss must still be reported.
+    // Mark the version as abandoned, unless the file still has another hard link, where its loss
+    // must still be reported.
     if let ReferenceId::Version(_, created) = id
         && (fate == ReferenceFate::Locked || existing(tx, id)?.role != ReferenceRole::File)
     {
@@ -88,7 +101,8 @@ fn remove(
 ) -> Result<ReferenceFate, MetadataError> {
     match reference.role {
         ReferenceRole::File => {
-            // In a versioned bucket this adds a delete marker, so that an older version does not silently become current.
+            // In a versioned bucket this adds a delete marker, so that an older version does not
+            // silently become current.
             removal::delete(tx, &DeleteFile { path: name.into(), expected: reference.id.inode() })?;
             let deleted_file = existing(tx, reference.id)?;
             if let ReferenceRole::OlderVersion(version) = deleted_file.role {
@@ -96,24 +110,32 @@ fn remove(
             }
             Ok(ReferenceFate::Deleted)
         }
-        ReferenceRole::OlderVersion(version) => remove_version(tx, reference, version).map(|()| ReferenceFate::Deleted),
+        ReferenceRole::OlderVersion(version) => {
+            remove_version(tx, reference, version).map(|()| ReferenceFate::Deleted)
+        }
         ReferenceRole::Part(upload, number) => {
             tx.delete(PARTS, (upload, number.into()));
             versioning::discard(tx, reference.id.inode().ok_or(Refusal::NotFound)?, None)?;
             Ok(ReferenceFate::Discarded)
         }
         ReferenceRole::Upload => {
-            let ReferenceId::Upload(blob) = reference.id else { return Err(Refusal::NotFound.into()) };
+            let ReferenceId::Upload(blob) = reference.id else {
+                return Err(Refusal::NotFound.into());
+            };
             upload::abort(tx, &AbortUpload { blob, nonce: None }).map(|_| ReferenceFate::Discarded)
         }
         ReferenceRole::Snapshot => {
-            let (ReferenceRecord::Past(file), Some(version)) = (&reference.record, reference.record.version()) else {
+            let (ReferenceRecord::Past(file), Some(version)) =
+                (&reference.record, reference.record.version())
+            else {
                 return Err(Refusal::NotFound.into());
             };
             tx.put(PAST_GIVEN_UP, (file.snapshot.root, version.created), &());
             Ok(ReferenceFate::InSnapshot)
         }
-        ReferenceRole::Held(_) | ReferenceRole::Trash | ReferenceRole::Displaced => Ok(ReferenceFate::Expires),
+        ReferenceRole::Held(_) | ReferenceRole::Trash | ReferenceRole::Displaced => {
+            Ok(ReferenceFate::Expires)
+        }
     }
 }
 

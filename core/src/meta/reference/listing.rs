@@ -1,6 +1,7 @@
 //! Lists the references of one kind, filtered by name. Each kind is read from its own table.
 //!
-//! A page reads a limited number of rows. It never ends at a name that the caller may not list, because the cursor would reveal the name.
+//! A page reads a limited number of rows. It never ends at a name that the caller may not list,
+//! because the cursor would reveal the name.
 
 use super::blobs;
 use crate::id::{BlobNumber, CommitNumber, InodeId};
@@ -16,8 +17,12 @@ use crate::meta::record::InodeRecord;
 use crate::meta::record::PastKey;
 use crate::meta::record::{InodePlace, KeptAs, KeptItem, Retention, TrashItem, TrashKey};
 use crate::meta::state::PAST;
-use crate::meta::state::{BUCKETS, CHANGES, CLAIMS, KEPT_VERSIONS, MULTIPARTS, OPEN_UPLOADS, PARTS, REMOVED, TRASH};
-use crate::meta::table::{Key, MetadataError, PageBudget, Record, RowScan, StateError, StateReader, Table};
+use crate::meta::state::{
+    BUCKETS, CHANGES, CLAIMS, KEPT_VERSIONS, MULTIPARTS, OPEN_UPLOADS, PARTS, REMOVED, TRASH,
+};
+use crate::meta::table::{
+    Key, MetadataError, PageBudget, Record, RowScan, StateError, StateReader, Table,
+};
 use crate::meta::tree::path;
 use crate::model::{BlobReference, MultipartId, ReferenceId, ReferenceKind, Right};
 use crate::name::FileName;
@@ -45,8 +50,17 @@ pub fn list(
 
     let grace = RemovalGrace::read(view, query::time(view)?)?;
     let budget = PageBudget::new(u32::MAX);
-    let mut page =
-        Listing { view, requester, grace, kind, names, budget, position, references: Vec::new(), is_full: false };
+    let mut page = Listing {
+        view,
+        requester,
+        grace,
+        kind,
+        names,
+        budget,
+        position,
+        references: Vec::new(),
+        is_full: false,
+    };
 
     match kind {
         ReferenceKind::File => return Err(Refusal::Malformed.into()),
@@ -81,8 +95,10 @@ impl Listing<'_> {
     /// Lists the older versions of objects.
     fn older_versions(&mut self) -> Result<(), StateError> {
         let Some(keys) = self.keys()? else { return Ok(()) };
-        let mut rows =
-            self.scan(KEPT_VERSIONS, (keys.bucket(), keys.names.prefix.clone(), Reverse(CommitNumber(u64::MAX))));
+        let mut rows = self.scan(
+            KEPT_VERSIONS,
+            (keys.bucket(), keys.names.prefix.clone(), Reverse(CommitNumber(u64::MAX))),
+        );
 
         while let Some((row, version)) = self.next(&mut rows)?
             && keys.has(row.0, &row.1)
@@ -90,7 +106,9 @@ impl Listing<'_> {
             let cursor = KEPT_VERSIONS.encode(&row);
             let (bucket, key, Reverse(created)) = row;
             let reference = match version.item {
-                KeptItem::File(file) => self.kept(file, KeptAs::version(bucket, key, created, version.is_null))?,
+                KeptItem::File(file) => {
+                    self.kept(file, KeptAs::version(bucket, key, created, version.is_null))?
+                }
                 KeptItem::Marker { .. } => None,
             };
             if self.add(reference)? {
@@ -103,7 +121,8 @@ impl Listing<'_> {
     /// Lists the parts of open multipart uploads.
     fn parts(&mut self) -> Result<(), StateError> {
         let Some(keys) = self.keys()? else { return Ok(()) };
-        let mut rows = self.scan(MULTIPARTS, (keys.bucket(), keys.names.prefix.clone(), MultipartId(0)));
+        let mut rows =
+            self.scan(MULTIPARTS, (keys.bucket(), keys.names.prefix.clone(), MultipartId(0)));
 
         while let Some((row, _)) = self.next(&mut rows)? {
             let (bucket, key, upload) = &row;
@@ -113,9 +132,11 @@ impl Listing<'_> {
 
             // The previous page may have ended within this upload.
             let last_part = self.position.part.filter(|(last_upload, _)| last_upload == upload);
-            let mut parts = PARTS.range((*upload, 0)..=(*upload, u32::MAX)).after_key(last_part).scan();
+            let mut parts =
+                PARTS.range((*upload, 0)..=(*upload, u32::MAX)).after_key(last_part).scan();
             while let Some((part, file)) = self.next(&mut parts)? {
-                let reference = self.kept(file, KeptAs::part(*bucket, key.clone(), *upload, part.1))?;
+                let reference =
+                    self.kept(file, KeptAs::part(*bucket, key.clone(), *upload, part.1))?;
                 if self.add(reference)? {
                     self.position.part = Some(part);
                 }
@@ -205,19 +226,25 @@ impl Listing<'_> {
 
     /// Lists the files in snapshots.
     ///
-    /// Omits files whose version is still in the live tree, because the listing of named files covers them.
+    /// Omits files whose version is still in the live tree, because the listing of named files
+    /// covers them.
     fn snapshots(&mut self) -> Result<(), StateError> {
         let mut rows = self.scan(PAST, (PastKey::Inode(InodeId(0)), InodeId(0), CommitNumber(0)));
-        while let Some((row @ (PastKey::Inode(inode), root, number), past)) = self.next(&mut rows)? {
+        while let Some((row @ (PastKey::Inode(inode), root, number), past)) =
+            self.next(&mut rows)?
+        {
             let file = match past_file::covered_by(self.view, Snapshot { root, number })? {
-                Some(snapshot) if past.value.is_some() => PastFile::read(self.view, snapshot, inode)?,
+                Some(snapshot) if past.value.is_some() => {
+                    PastFile::read(self.view, snapshot, inode)?
+                }
                 _ => None,
             };
 
             let live_file = inodes::get(self.view, inode)?.filter(|record| record.links() > 0);
             let differs_from_live = |file: &PastFile| {
                 let covers = |live_file: &InodeRecord| {
-                    live_file.version() == file.record.version() && live_file.redundancy() >= file.record.redundancy()
+                    live_file.version() == file.record.version()
+                        && live_file.redundancy() >= file.record.redundancy()
                 };
                 file.record.version().is_some() && !live_file.as_ref().is_some_and(covers)
             };
@@ -234,12 +261,15 @@ impl Listing<'_> {
     ///
     /// A file in a snapshot also matches by the name that it had in the live tree.
     fn is_selected(&self, reference: &FoundReference, name: &FileName) -> Result<bool, StateError> {
-        let ReferenceRecord::Past(file) = &reference.record else { return Ok(self.names.has(name.as_bytes())) };
+        let ReferenceRecord::Past(file) = &reference.record else {
+            return Ok(self.names.has(name.as_bytes()));
+        };
         let former_name = file.former_name(self.view)?;
         Ok(self.names.has(name.as_bytes()) || self.names.has(former_name.as_bytes()))
     }
 
-    /// Translates the requested names into a bucket and object keys. Returns `None` if none can match.
+    /// Translates the requested names into a bucket and object keys. Returns `None` if none can
+    /// match.
     fn keys(&self) -> Result<Option<SelectedKeys>, StateError> {
         let ReferenceNames { prefix, is_whole } = self.names;
         let Some(slash) = prefix.iter().position(|byte| *byte == b'/') else {
@@ -250,7 +280,9 @@ impl Listing<'_> {
             return Ok(Some(SelectedKeys { only_bucket: None, names: ReferenceNames::default() }));
         };
 
-        let Some(bucket) = path::directory_in(self.view, InodeId::ROOT, &prefix[..slash])? else { return Ok(None) };
+        let Some(bucket) = path::directory_in(self.view, InodeId::ROOT, &prefix[..slash])? else {
+            return Ok(None);
+        };
         if !BUCKETS.contains(self.view, bucket)? {
             return Ok(None);
         }
@@ -265,7 +297,10 @@ impl Listing<'_> {
     }
 
     /// Returns the next row, or `None` once the page is full.
-    fn next<K: Key, V: Record>(&self, rows: &mut RowScan<K, V>) -> Result<Option<(K, V)>, StateError> {
+    fn next<K: Key, V: Record>(
+        &self,
+        rows: &mut RowScan<K, V>,
+    ) -> Result<Option<(K, V)>, StateError> {
         if self.is_full { Ok(None) } else { rows.next(self.view) }
     }
 
@@ -277,7 +312,10 @@ impl Listing<'_> {
     /// Hides a reference that the caller may not list, so that the cursor can still pass its row.
     ///
     /// Use this only for tables whose keys contain no names, because the key goes into the cursor.
-    fn visible(&self, reference: Option<FoundReference>) -> Result<Option<FoundReference>, StateError> {
+    fn visible(
+        &self,
+        reference: Option<FoundReference>,
+    ) -> Result<Option<FoundReference>, StateError> {
         let Some(reference) = reference else { return Ok(None) };
         let may_list = reference.rights(self.view, self.requester)?.has(Right::List);
         Ok(may_list.then_some(reference))
@@ -302,11 +340,17 @@ impl Listing<'_> {
         Ok(match item {
             TrashItem::Entry(target) => inodes::get(self.view, target.inode())?
                 .filter(|file| file.place == InodePlace::Trash(key))
-                .and_then(|file| Some(ReferenceId::Version(target.inode(), file.version()?.created))),
+                .and_then(|file| {
+                    Some(ReferenceId::Version(target.inode(), file.version()?.created))
+                }),
             TrashItem::Version(id) => Some(ReferenceId::Version(id.inode, id.created)),
             TrashItem::Change(id) => {
                 let change = CHANGES.referred(self.view, id)?;
-                if change.ranges.is_empty() { None } else { Some(ReferenceId::Displaced(id.inode, change.version)) }
+                if change.ranges.is_empty() {
+                    None
+                } else {
+                    Some(ReferenceId::Displaced(id.inode, change.version))
+                }
             }
         })
     }
@@ -328,11 +372,16 @@ impl Listing<'_> {
             if self.is_selected(&reference, &name)? {
                 let blob = blobs::whole(&reference);
                 let is_displaced = matches!(reference.id, ReferenceId::Displaced(..));
-                let totals =
-                    if is_displaced { None } else { reference.record.version().map(|version| version.totals()) };
+                let totals = if is_displaced {
+                    None
+                } else {
+                    reference.record.version().map(|version| version.totals())
+                };
                 entry = Some(ListedReference {
                     copies: reference.record.copies(),
-                    stored_bytes: totals.map(|totals| totals.stored_bytes).or(blob.map(|blob| blob.size)),
+                    stored_bytes: totals
+                        .map(|totals| totals.stored_bytes)
+                        .or(blob.map(|blob| blob.size)),
                     blob,
                     may_read: rights.has(Right::Read) && is_open_to(&reference, self.requester),
                     is_given_up: reference.is_given_up(self.view)?,
@@ -355,7 +404,9 @@ impl Listing<'_> {
 /// Returns false for another user's open upload, unless `requester` is an administrator.
 pub fn is_open_to(reference: &FoundReference, requester: &Requester) -> bool {
     match &reference.record {
-        ReferenceRecord::Upload(upload, _) => requester.is_privileged || upload.user == requester.user,
+        ReferenceRecord::Upload(upload, _) => {
+            requester.is_privileged || upload.user == requester.user
+        }
         ReferenceRecord::Current(..) | ReferenceRecord::Old(..) | ReferenceRecord::Past(_) => true,
     }
 }

@@ -6,11 +6,13 @@
 //!     └──────────────────Finish──────────────────┘
 //! ```
 //!
-//! No step deletes a chunk. [`surplus`](super::surplus) does that, and checks the stripe again for each replica.
+//! No step deletes a chunk. [`surplus`](super::surplus) does that, and checks the stripe again for
+//! each replica.
 
 use crate::checksum::Digest;
 use crate::erasure::{
-    Coding, CodingStage, GroupShape, Holder, SpreadLimit, SpreadShortage, can_replace_stripe, coded_bytes, parity_epoch,
+    Coding, CodingStage, GroupShape, Holder, SpreadLimit, SpreadShortage, can_replace_stripe,
+    coded_bytes, parity_epoch,
 };
 use crate::id::{BlobNumber, ChunkIndex, NodeId};
 use crate::limit::{CODING_STEPS_MAX, OLD_CLIENT_KEPT_MS, OLD_CLIENTS_MAX, SURVEYED_BLOBS_MAX};
@@ -47,7 +49,8 @@ pub enum CodingStep {
         /// The checksums of the parity chunks, in order.
         checksums: Vec<Digest>,
     },
-    /// Makes the extra replicas of the data chunks surplus. The leader first checks that a metadata backup includes the parity.
+    /// Makes the extra replicas of the data chunks surplus. The leader first checks that a metadata
+    /// backup includes the parity.
     Complete,
     /// Starts the return to replication: repair restores the replicas of the data chunks.
     Leave,
@@ -95,8 +98,10 @@ impl RecordedStripe {
         let own_index = chunk.group();
         let stripe = shape.stripe_of(chunk).0;
 
-        // A stripe spans a data group and its parity group. Read the one that the caller did not pass.
-        let partner_index = if own_index.is_parity() { own_index.data() } else { own_index.parity() };
+        // A stripe spans a data group and its parity group. Read the one that the caller did not
+        // pass.
+        let partner_index =
+            if own_index.is_parity() { own_index.data() } else { own_index.parity() };
         let partner_group = GROUPS.referred(view, (blob, partner_index))?;
 
         let mut shards = Vec::new();
@@ -134,7 +139,8 @@ impl RecordedStripe {
     ///
     /// Each needs `copies` verified replicas on `alive` nodes, in enough failure domains.
     pub fn has_copies(&self, copies: u8, alive: &BTreeSet<NodeId>) -> bool {
-        let usable_holders = self.holders(|_, node, is_verified| is_verified && alive.contains(&node));
+        let usable_holders =
+            self.holders(|_, node, is_verified| is_verified && alive.contains(&node));
         let all_holders = self.holders(|_, _, _| true).concat();
 
         self.shards.iter().zip(usable_holders).all(|(shard, holders)| {
@@ -144,7 +150,10 @@ impl RecordedStripe {
 }
 
 /// Applies each coding step whose conditions still hold.
-pub fn advance(tx: &mut Transaction<'_>, AdvanceCoding { steps, alive }: &AdvanceCoding) -> Result<(), MetadataError> {
+pub fn advance(
+    tx: &mut Transaction<'_>,
+    AdvanceCoding { steps, alive }: &AdvanceCoding,
+) -> Result<(), MetadataError> {
     if steps.len() > CODING_STEPS_MAX || steps.iter().any(|((_, index), _)| index.is_parity()) {
         return Err(Refusal::Malformed.into());
     }
@@ -158,7 +167,9 @@ pub fn advance(tx: &mut Transaction<'_>, AdvanceCoding { steps, alive }: &Advanc
 
     for &(group_id, ref step) in steps {
         let (number, index) = group_id;
-        let Some(blob) = tx.get(BLOBS, number)?.filter(|blob| blob.length().is_some()) else { continue };
+        let Some(blob) = tx.get(BLOBS, number)?.filter(|blob| blob.length().is_some()) else {
+            continue;
+        };
         let Some(group) = tx.get(GROUPS, group_id)? else { continue };
 
         let Some(coding) = *group.coding else {
@@ -183,12 +194,20 @@ pub fn advance(tx: &mut Transaction<'_>, AdvanceCoding { steps, alive }: &Advanc
         }
 
         match (step, coding.stage) {
-            (CodingStep::Complete, CodingStage::Building) if may_code && is_built(&coding, &stripes, limit, alive) => {
-                tx.set_coding(group_id, Coding { stage: CodingStage::Coded, ..coding }, blob.copies())?;
+            (CodingStep::Complete, CodingStage::Building)
+                if may_code && is_built(&coding, &stripes, limit, alive) =>
+            {
+                tx.set_coding(
+                    group_id,
+                    Coding { stage: CodingStage::Coded, ..coding },
+                    blob.copies(),
+                )?;
             }
-            (CodingStep::Leave, _) => {
-                tx.set_coding(group_id, Coding { stage: CodingStage::Leaving, ..coding }, blob.copies())?
-            }
+            (CodingStep::Leave, _) => tx.set_coding(
+                group_id,
+                Coding { stage: CodingStage::Leaving, ..coding },
+                blob.copies(),
+            )?,
             (CodingStep::Finish, CodingStage::Leaving)
                 if stripes.iter().all(|stripe| stripe.has_copies(blob.copies(), alive)) =>
             {
@@ -204,7 +223,12 @@ pub fn advance(tx: &mut Transaction<'_>, AdvanceCoding { steps, alive }: &Advanc
 }
 
 /// Returns true if two hosts agree on the parity, and all shards are verified and well spread.
-fn is_built(coding: &Coding, stripes: &[RecordedStripe], limit: SpreadLimit, alive: &BTreeSet<NodeId>) -> bool {
+fn is_built(
+    coding: &Coding,
+    stripes: &[RecordedStripe],
+    limit: SpreadLimit,
+    alive: &BTreeSet<NodeId>,
+) -> bool {
     let counts = |_, node, is_verified| is_verified && alive.contains(&node);
     coding.is_agreed() && stripes.iter().all(|stripe| limit.is_met(&stripe.holders(counts)))
 }
@@ -226,7 +250,8 @@ fn begin(
     }
 
     let epoch = parity_epoch(tx.counters.time);
-    let coding = Coding { stage: CodingStage::Building, shape, epoch, encoder, agreed: ChunkMask::EMPTY };
+    let coding =
+        Coding { stage: CodingStage::Building, shape, epoch, encoder, agreed: ChunkMask::EMPTY };
 
     let mut parity = GroupRecord::new(epoch, Vec::new());
     for (slot, checksum) in (0..).zip(checksums) {
@@ -251,7 +276,10 @@ pub fn may_code(view: &dyn StateReader, now: ClusterTime) -> Result<bool, StateE
 }
 
 /// Returns the clients that cannot decode stripes and were seen in the last week, with the times.
-fn old_clients(view: &dyn StateReader, now: ClusterTime) -> Result<BTreeMap<String, ClusterTime>, StateError> {
+fn old_clients(
+    view: &dyn StateReader,
+    now: ClusterTime,
+) -> Result<BTreeMap<String, ClusterTime>, StateError> {
     let OldClients(mut clients) = OLD_CLIENTS.get(view, ())?.unwrap_or_default();
     clients.retain(|_, time| now.0.saturating_sub(time.0) < OLD_CLIENT_KEPT_MS);
     Ok(clients)
@@ -266,7 +294,8 @@ pub fn record_old_client(
     clients.insert(name.clone(), tx.counters.time);
 
     if clients.len() > OLD_CLIENTS_MAX
-        && let Some(oldest_name) = clients.iter().min_by_key(|(_, time)| **time).map(|(name, _)| name.clone())
+        && let Some(oldest_name) =
+            clients.iter().min_by_key(|(_, time)| **time).map(|(name, _)| name.clone())
     {
         clients.remove(&oldest_name);
     }
@@ -279,7 +308,10 @@ pub fn record_old_client(
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn survey_coding(view: &dyn StateReader, SurveyCoding { after }: SurveyCoding) -> Result<CodingSurvey, StateError> {
+pub fn survey_coding(
+    view: &dyn StateReader,
+    SurveyCoding { after }: SurveyCoding,
+) -> Result<CodingSurvey, StateError> {
     let counters = query::counters(view)?;
     let mut needs = BlobNeeds::read(view)?;
     let blobs = BLOBS.range(..).after_key(after).rows(view, SURVEYED_BLOBS_MAX)?;
@@ -290,7 +322,11 @@ pub fn survey_coding(view: &dyn StateReader, SurveyCoding { after }: SurveyCodin
             .into_iter()
             .map(|(name, time)| (name, counters.time.since(time)))
             .collect(),
-        next: if blobs.len() == SURVEYED_BLOBS_MAX { blobs.last().map(|(number, _)| *number) } else { None },
+        next: if blobs.len() == SURVEYED_BLOBS_MAX {
+            blobs.last().map(|(number, _)| *number)
+        } else {
+            None
+        },
         ..CodingSurvey::default()
     };
 
@@ -308,7 +344,8 @@ pub fn survey_coding(view: &dyn StateReader, SurveyCoding { after }: SurveyCodin
         for index in (0..blob.groups()).map(crate::id::GroupIndex) {
             // Divide the blob's coded size among its groups, in proportion to their sizes.
             let group_bytes = GroupShape::of(bytes, blob.chunk_size, index).bytes();
-            let coded_group_bytes = (u128::from(coded_size) * u128::from(group_bytes) / u128::from(bytes)) as u64;
+            let coded_group_bytes =
+                (u128::from(coded_size) * u128::from(group_bytes) / u128::from(bytes)) as u64;
             let saving = (group_bytes * u64::from(blob.copies())).saturating_sub(coded_group_bytes);
 
             match GROUPS.referred(view, (number, index))?.coding.map(|coding| coding.stage) {

@@ -11,7 +11,8 @@ use crate::meta::table::{StateError, StateReader};
 pub struct KnownChunk {
     /// The id of the chunk.
     pub chunk: ChunkId,
-    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
+    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
+    /// epoch.
     pub epoch: Epoch,
     /// The checksum of the chunk.
     pub checksum: Digest,
@@ -53,7 +54,8 @@ pub fn known_chunks(
         }
 
         for slot in group.known().slots() {
-            let placement = group.placement_of(slot).ok_or_else(|| GROUPS.damaged((number, index)))?;
+            let placement =
+                group.placement_of(slot).ok_or_else(|| GROUPS.damaged((number, index)))?;
             page.chunks.push(KnownChunk {
                 chunk: ChunkId { blob, index: index.chunk(slot) },
                 epoch: placement.epoch,

@@ -14,7 +14,8 @@ use crate::model::{NodeMode, ReferenceRole};
 use crate::refusal::Refusal;
 use crate::repair::{DegradedBlobs, FileStatus, GroupFacts, GroupId, GroupScan, ScanRange};
 use crate::wire::metadata::{
-    ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk, FileKind, ReferenceAtRisk,
+    ChunkTotals, CountCopies, CountedCopies, DegradedFile, DegradedFiles, FileAtRisk, FileKind,
+    ReferenceAtRisk,
 };
 use std::collections::BTreeMap;
 
@@ -23,7 +24,9 @@ const CURSOR_BYTES_MAX: usize = 64;
 
 /// Counts the replicas on the `live` storage nodes, for one page of chunks.
 ///
-/// The totals cover the chunks whose loss raises the alarm. With [`CountCopies::without`], they cover all chunks that a drain of that node waits for. [`CountedCopies::others`] lists the remaining references.
+/// The totals cover the chunks whose loss raises the alarm. With [`CountCopies::without`], they
+/// cover all chunks that a drain of that node waits for. [`CountedCopies::others`] lists the
+/// remaining references.
 ///
 /// # Errors
 /// [`Refusal::Malformed`] for an invalid cursor. Also fails if the state cannot be read.
@@ -38,11 +41,15 @@ pub fn count_copies(
         return Err(Refusal::Malformed.into());
     }
 
-    let scan = GroupScan { range: without.map_or(ScanRange::All, ScanRange::OnNode), after, number: 0 };
+    let scan =
+        GroupScan { range: without.map_or(ScanRange::All, ScanRange::OnNode), after, number: 0 };
     let (group_ids, next) = group_index::scan_groups(view, &scan, COUNTED_GROUPS_MAX)?;
     let mut groups = group_facts::group_facts(view, &group_ids)?;
-    // Count parity groups only for a node that is being drained or removed. Otherwise the data chunks already reflect the state of their stripes.
-    groups.retain(|group| group.purpose != FileStatus::Gone && (without.is_some() || !group.group.is_parity()));
+    // Count parity groups only for a node that is being drained or removed. Otherwise the data
+    // chunks already reflect the state of their stripes.
+    groups.retain(|group| {
+        group.purpose != FileStatus::Gone && (without.is_some() || !group.group.is_parity())
+    });
 
     let mut page = CountedCopies { next, ..CountedCopies::default() };
     let mut budget = PageBudget::new(u32::MAX);
@@ -50,8 +57,10 @@ pub fn count_copies(
     for blob_groups in groups.chunk_by(|a, b| a.blob == b.blob) {
         let first_group = &blob_groups[0];
         // Step over the groups that were filtered out before this blob.
-        finished_groups +=
-            group_ids[finished_groups..].iter().take_while(|(number, _)| *number != first_group.blob).count();
+        finished_groups += group_ids[finished_groups..]
+            .iter()
+            .take_while(|(number, _)| *number != first_group.blob)
+            .count();
 
         let SplitGroups { counted_groups, other_groups } = split(view, blob_groups, without, live)?;
         let totals = count(&counted_groups, without, live);
@@ -59,12 +68,14 @@ pub fn count_copies(
 
         // An upload gets its last replicas later, so it is at risk only if a chunk is unavailable.
         let is_upload = matches!(first_group.purpose, FileStatus::Upload { .. });
-        let other_chunks_at_risk = if is_upload { other_totals.unavailable } else { other_totals.under_replicated };
+        let other_chunks_at_risk =
+            if is_upload { other_totals.unavailable } else { other_totals.under_replicated };
         let is_at_risk = totals.under_replicated > 0 || totals.misplaced > 0;
 
         let list_references = |groups: &[GroupFacts], totals| {
-            let lost_group =
-                groups.iter().find(|group| count(std::slice::from_ref(group), without, live).unavailable > 0);
+            let lost_group = groups
+                .iter()
+                .find(|group| count(std::slice::from_ref(group), without, live).unavailable > 0);
             let lost_id = lost_group.map(|group| (group.blob, group.group.data()));
             at_risk(view, requester, first_group, totals, lost_id)
         };
@@ -77,7 +88,8 @@ pub fn count_copies(
         };
 
         // Each name appears twice in the reply: in the file and in its reference.
-        let name_bytes: usize = files.iter().chain(&others).map(|file| 2 * file.name.as_bytes().len()).sum();
+        let name_bytes: usize =
+            files.iter().chain(&others).map(|file| 2 * file.name.as_bytes().len()).sum();
         if name_bytes > 0 && !budget.take(name_bytes) {
             // The page is full, so the next page starts with this blob.
             page.next = group_index::scan_groups(view, &scan, finished_groups)?.1;
@@ -144,14 +156,17 @@ pub fn degraded_files(
 
     for (group_id, lacking) in &degraded.blobs {
         let groups = group_facts::group_facts(view, &[*group_id])?;
-        let Some(group) = groups.first().filter(|group| group.purpose != FileStatus::Gone) else { continue };
+        let Some(group) = groups.first().filter(|group| group.purpose != FileStatus::Gone) else {
+            continue;
+        };
 
         for file in at_risk(view, requester, group, ChunkTotals::default(), None)? {
             let reference = file.reference().cloned().into();
             let FileAtRisk { name, kind, copies, .. } = file;
 
             // Merge the entries of a file that consists of several blobs.
-            if let Some(file) = files.iter_mut().find(|file| file.kind == kind && file.name == name) {
+            if let Some(file) = files.iter_mut().find(|file| file.kind == kind && file.name == name)
+            {
                 file.lacking += *lacking;
             } else if budget.take(2 * name.as_bytes().len()) {
                 files.push(DegradedFile { name, kind, copies, lacking: *lacking, reference });
@@ -166,16 +181,24 @@ pub fn degraded_files(
 
 /// Sums up the replication state of the chunks in `groups`.
 ///
-/// With `without`, covers only the chunks on that node, and counts their replicas as if the node were gone.
-fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId, (NodeMode, Domains)>) -> ChunkTotals {
+/// With `without`, covers only the chunks on that node, and counts their replicas as if the node
+/// were gone.
+fn count(
+    groups: &[GroupFacts],
+    without: Option<NodeId>,
+    live: &BTreeMap<NodeId, (NodeMode, Domains)>,
+) -> ChunkTotals {
     let mut totals = ChunkTotals::default();
-    for (group, chunk) in groups.iter().flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk))) {
+    for (group, chunk) in
+        groups.iter().flat_map(|group| group.chunks.iter().map(move |chunk| (group, chunk)))
+    {
         let holders = || chunk.copies.iter().filter(|copy| copy.counts).map(|copy| copy.node);
         if without.is_some_and(|without| holders().all(|node| node != without)) {
             continue;
         }
 
-        let other_holders = || holders().filter(|node| Some(*node) != without).filter_map(|node| live.get(&node));
+        let other_holders =
+            || holders().filter(|node| Some(*node) != without).filter_map(|node| live.get(&node));
         let counts_as_replica = |mode: NodeMode| without.is_none() || mode.stays();
         let copies = other_holders().filter(|(mode, _)| counts_as_replica(*mode)).count();
 
@@ -190,11 +213,13 @@ fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId,
         let under_replicated = u64::from(worth(&counts_as_replica).missing() > 0);
         let under_replicated_bytes = under_replicated * u64::from(chunk.length);
 
-        // A fully replicated chunk is misplaced if moving a replica would improve its spread over failure domains.
+        // A fully replicated chunk is misplaced if moving a replica would improve its spread over
+        // failure domains.
         let domains: Vec<Domains> =
             other_holders().filter(|(mode, _)| mode.stays()).map(|(_, domains)| *domains).collect();
-        let possible_targets =
-            live.iter().filter(|(node, (mode, _))| *mode == NodeMode::Active && !chunk.is_on(**node));
+        let possible_targets = live
+            .iter()
+            .filter(|(node, (mode, _))| *mode == NodeMode::Active && !chunk.is_on(**node));
         let is_misplaced = without.is_none()
             && under_replicated == 0
             && group.coding().is_none()
@@ -207,7 +232,8 @@ fn count(groups: &[GroupFacts], without: Option<NodeId>, live: &BTreeMap<NodeId,
             under_replicated,
             under_replicated_bytes,
             without_active_copy: u64::from(
-                group.purpose == FileStatus::Visible && worth(&|mode| mode == NodeMode::Active).copies == 0,
+                group.purpose == FileStatus::Visible
+                    && worth(&|mode| mode == NodeMode::Active).copies == 0,
             ),
             unavailable: u64::from(worth(&|_| true).copies == 0),
         };

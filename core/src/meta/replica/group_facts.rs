@@ -7,11 +7,16 @@ use crate::meta::inode::need::BlobNeeds;
 use crate::meta::record::{BlobRecord, GroupRecord, NodeCopies};
 use crate::meta::state::{BLOBS, GROUPS};
 use crate::meta::table::{StateError, StateReader};
-use crate::repair::{BadCopy, ChunkFacts, CodingFacts, CopyFacts, GroupFacts, GroupId, ParityFacts};
+use crate::repair::{
+    BadCopy, ChunkFacts, CodingFacts, CopyFacts, GroupFacts, GroupId, ParityFacts,
+};
 use crate::wire::metadata::ExplainChunks;
 
 /// Reads these groups for the repair planner. Groups that no longer exist are left out.
-pub fn group_facts(view: &dyn StateReader, group_ids: &[GroupId]) -> Result<Vec<GroupFacts>, StateError> {
+pub fn group_facts(
+    view: &dyn StateReader,
+    group_ids: &[GroupId],
+) -> Result<Vec<GroupFacts>, StateError> {
     let mut generations = StoreGenerations::default();
     let mut needs = BlobNeeds::read(view)?;
     let mut facts = Vec::new();
@@ -23,13 +28,22 @@ pub fn group_facts(view: &dyn StateReader, group_ids: &[GroupId]) -> Result<Vec<
         let chunks = chunks_of(view, *number, &record, *index, &group, &mut generations)?;
 
         let parity = match *group.coding {
-            None => record.coded_shape(*index).map_or(ParityFacts::Unsuitable, ParityFacts::Possible),
+            None => {
+                record.coded_shape(*index).map_or(ParityFacts::Unsuitable, ParityFacts::Possible)
+            }
             Some(coding) => {
                 // Stripes span a data group and its parity group, so read the other group too.
                 let index = if index.is_parity() { index.data() } else { index.parity() };
                 let partner_group = GROUPS.referred(view, (*number, index))?;
-                let partner_chunks = chunks_of(view, *number, &record, index, &partner_group, &mut generations)?;
-                let facts = CodingFacts::new(coding, generations.spread_limit(view)?, index, &chunks, &partner_chunks);
+                let partner_chunks =
+                    chunks_of(view, *number, &record, index, &partner_group, &mut generations)?;
+                let facts = CodingFacts::new(
+                    coding,
+                    generations.spread_limit(view)?,
+                    index,
+                    &chunks,
+                    &partner_chunks,
+                );
                 ParityFacts::Present(facts.ok_or_else(|| GROUPS.damaged((*number, index)))?.into())
             }
         };
@@ -89,7 +103,8 @@ pub fn chunk_facts(
     range: &ExplainChunks,
 ) -> Result<(Vec<GroupFacts>, Option<ChunkIndex>), StateError> {
     let mut indexes = (range.first.group().0..=range.last.group().0).map(GroupIndex);
-    let group_ids: Vec<GroupId> = indexes.by_ref().take(COUNTED_GROUPS_MAX).map(|index| (range.blob, index)).collect();
+    let group_ids: Vec<GroupId> =
+        indexes.by_ref().take(COUNTED_GROUPS_MAX).map(|index| (range.blob, index)).collect();
 
     let mut groups = group_facts(view, &group_ids)?;
     for group in &mut groups {

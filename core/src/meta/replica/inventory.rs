@@ -1,16 +1,19 @@
 //! Compares the chunks on a storage node's disk with the recorded replicas.
 //!
-//! - Storage nodes delete the blobs that [`freed_blobs`](crate::meta::freed_blobs) lists. That misses
-//!   leftover chunks: on disks that return after a long time, from replaced placements, and from late
-//!   writes. Such a chunk is garbage if no file uses it and no later log entry can change that, so the
-//!   verdict never becomes stale.
+//! - Storage nodes delete the blobs that [`freed_blobs`](crate::meta::freed_blobs) lists. That
+//!   misses leftover chunks: on disks that return after a long time, from replaced placements, and
+//!   from late writes. Such a chunk is garbage if no file uses it and no later log entry can change
+//!   that, so the verdict never becomes stale.
 //! - A replica is surplus if its chunk has enough others ([`super::surplus`]).
 //! - An intact replica that does not count can be counted again.
 //! - A recorded replica that is not on the disk must be replaced.
 //!
-//! A client can create any number of leftover chunks, and no quota counts them. Storage nodes therefore also ask about their recent writes ([`check_writes`]).
+//! A client can create any number of leftover chunks, and no quota counts them. Storage nodes
+//! therefore also ask about their recent writes ([`check_writes`]).
 //!
-//! Chunks with ids that the current metadata history never issued belong to another history, which an operator may still want to recover. They are kept until the operator discards them. So is parity whose record was lost in a recovery.
+//! Chunks with ids that the current metadata history never issued belong to another history, which
+//! an operator may still want to recover. They are kept until the operator discards them. So is
+//! parity whose record was lost in a recovery.
 
 use super::surplus::{OtherCopies, is_surplus};
 use crate::erasure::parity_epoch;
@@ -48,7 +51,8 @@ enum Verdict {
 
 /// Compares the chunks on a storage node's disk with the recorded replicas.
 ///
-/// `view` must include all committed log entries, and must have been taken after the chunks were stored. If `others` has no live nodes, no replica is reported as surplus.
+/// `view` must include all committed log entries, and must have been taken after the chunks were
+/// stored. If `others` has no live nodes, no replica is reported as surplus.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -83,10 +87,15 @@ pub fn check_inventory(
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn check_writes(view: &dyn StateReader, owner: NodeId, request: &CheckWrites) -> Result<CheckedWrites, StateError> {
+pub fn check_writes(
+    view: &dyn StateReader,
+    owner: NodeId,
+    request: &CheckWrites,
+) -> Result<CheckedWrites, StateError> {
     let alive = BTreeSet::new();
     let mut reply = CheckedWrites::default();
-    let mut checker = InventoryChecker::new(view, owner, OtherCopies::on(&alive), request.deleted_before)?;
+    let mut checker =
+        InventoryChecker::new(view, owner, OtherCopies::on(&alive), request.deleted_before)?;
 
     for (position, record) in (0..).zip(&request.records) {
         match checker.judge(record)? {
@@ -125,7 +134,17 @@ impl<'v> InventoryChecker<'v> {
         let cluster = CLUSTER.get(view, ())?;
         let counters = query::counters(view)?;
         let generations = StoreGenerations::default();
-        Ok(Self { view, owner, others, deleted_before, cluster, counters, generations, blob: None, group: None })
+        Ok(Self {
+            view,
+            owner,
+            others,
+            deleted_before,
+            cluster,
+            counters,
+            generations,
+            blob: None,
+            group: None,
+        })
     }
 
     /// Decides what the storage node should do with a replica on its disk.
@@ -154,7 +173,9 @@ impl<'v> InventoryChecker<'v> {
             BlobState::Open(_) => true,
             // Abandoned uploads may have been committed after the backup.
             BlobState::Abandoned => return Ok(Verdict::Unknown),
-            BlobState::Freed { position } if position < self.deleted_before => return Ok(Verdict::Garbage),
+            BlobState::Freed { position } if position < self.deleted_before => {
+                return Ok(Verdict::Garbage);
+            }
             BlobState::Freed { .. } => return Ok(Verdict::Pending),
             _ => false,
         };
@@ -164,7 +185,8 @@ impl<'v> InventoryChecker<'v> {
             self.group = Some((group_id, GROUPS.get(self.view, group_id)?));
         }
 
-        let placement = self.group.as_ref().and_then(|(_, group)| group.as_ref()?.placement_of(index.slot()));
+        let placement =
+            self.group.as_ref().and_then(|(_, group)| group.as_ref()?.placement_of(index.slot()));
         if index.group().is_parity() && placement.is_none_or(|placement| placement.epoch != epoch) {
             return Ok(self.judge_unrecorded_parity(replica));
         }
@@ -183,18 +205,29 @@ impl<'v> InventoryChecker<'v> {
             return Ok(Verdict::Pending);
         }
 
-        let holder = group.holders().iter().find(|holder| holder.node == self.owner && holder.held.has(slot));
+        let holder = group
+            .holders()
+            .iter()
+            .find(|holder| holder.node == self.owner && holder.held.has(slot));
         let is_counted = match holder {
             Some(holder) => self.generations.verified(self.view, holder)?.is_some(),
             None => false,
         };
         if is_counted && self.others.alive.contains(&self.owner) {
-            // Leave the choice among counted replicas to the balancer, which knows the failure domains.
+            // Leave the choice among counted replicas to the balancer, which knows the failure
+            // domains.
             return Ok(Verdict::Keep);
         }
 
-        if is_surplus(self.view, &mut self.generations, replica.chunk, group, record.copies(), self.owner, self.others)?
-        {
+        if is_surplus(
+            self.view,
+            &mut self.generations,
+            replica.chunk,
+            group,
+            record.copies(),
+            self.owner,
+            self.others,
+        )? {
             return Ok(Verdict::Surplus);
         }
         Ok(if is_counted { Verdict::Keep } else { Verdict::ReadBack })
@@ -203,7 +236,8 @@ impl<'v> InventoryChecker<'v> {
     /// Judges a chunk whose blob has no record.
     fn judge_without_blob(&self, chunk: ChunkId) -> Verdict {
         let number = chunk.blob.number;
-        let is_skipped = |cluster: &ClusterRecord| cluster.skipped.iter().any(|range| range.contains(&number));
+        let is_skipped =
+            |cluster: &ClusterRecord| cluster.skipped.iter().any(|range| range.contains(&number));
 
         if self.cluster.as_ref().is_none_or(is_skipped) {
             Verdict::Unknown
@@ -217,12 +251,14 @@ impl<'v> InventoryChecker<'v> {
 
     /// Judges a parity chunk that has no record.
     ///
-    /// Parity from before the last recovery is kept, because it may be all that protects a file in a newer backup. Other parity was abandoned.
+    /// Parity from before the last recovery is kept, because it may be all that protects a file in
+    /// a newer backup. Other parity was abandoned.
     fn judge_unrecorded_parity(&self, replica: &InventoryRecord) -> Verdict {
         let last_recovery = self.cluster.as_ref().and_then(|cluster| cluster.skipped_time.last());
         let is_discarded = replica.chunk.blob.number < self.counters.history.discarded_before;
 
-        let predates_recovery = last_recovery.is_some_and(|gap| replica.epoch <= parity_epoch(gap.end));
+        let predates_recovery =
+            last_recovery.is_some_and(|gap| replica.epoch <= parity_epoch(gap.end));
         if predates_recovery && !is_discarded {
             Verdict::Unknown
         } else if replica.epoch >= parity_epoch(self.counters.time) {
@@ -238,8 +274,10 @@ impl<'v> InventoryChecker<'v> {
         let mut missing = Vec::new();
         let Some(owner) = query::node(self.view, self.owner)? else { return Ok(missing) };
 
-        let group_of = |record: &InventoryRecord| (record.chunk.blob.number, record.chunk.index.group());
-        // The range ends at the last listed replica, except on the final page, where it is unbounded.
+        let group_of =
+            |record: &InventoryRecord| (record.chunk.blob.number, record.chunk.index.group());
+        // The range ends at the last listed replica, except on the final page, where it is
+        // unbounded.
         let last = if request.is_last { None } else { request.records.last() };
         let mut after: Option<GroupId> = request.after.as_ref().map(group_of);
         // Check the cursor's own group first, because the range can start in the middle of it.
@@ -247,18 +285,25 @@ impl<'v> InventoryChecker<'v> {
 
         loop {
             for group in &page {
-                if last.is_some_and(|last| *group > group_of(last)) || missing.len() >= INVENTORY_PAGE_MAX {
+                if last.is_some_and(|last| *group > group_of(last))
+                    || missing.len() >= INVENTORY_PAGE_MAX
+                {
                     return Ok(missing);
                 }
 
                 let in_range = |record: &InventoryRecord| {
-                    request.after.is_none_or(|after| *record > after) && last.is_none_or(|last| record <= last)
+                    request.after.is_none_or(|after| *record > after)
+                        && last.is_none_or(|last| record <= last)
                 };
                 let expected_replicas = self.recorded(*group)?.into_iter().filter(in_range);
-                missing.extend(expected_replicas.filter(|record| request.records.binary_search(record).is_err()));
+                missing.extend(
+                    expected_replicas
+                        .filter(|record| request.records.binary_search(record).is_err()),
+                );
             }
 
-            page = groups_in_store(self.view, owner.node, owner.generation, after, REPAIR_PAGE_MAX)?;
+            page =
+                groups_in_store(self.view, owner.node, owner.generation, after, REPAIR_PAGE_MAX)?;
             if page.is_empty() {
                 return Ok(missing);
             }

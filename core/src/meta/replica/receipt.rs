@@ -1,8 +1,12 @@
 //! Records receipts: the results of repair orders, and reports of damaged replicas.
 //!
-//! One log entry adds the new replica and removes the lost one that it replaces, so the number of recorded replicas never drops. A receipt is obsolete if the chunk was written again, or if the target node has since restarted or was allowed to delete surplus replicas. Obsolete receipts are counted and ignored.
+//! One log entry adds the new replica and removes the lost one that it replaces, so the number of
+//! recorded replicas never drops. A receipt is obsolete if the chunk was written again, or if the
+//! target node has since restarted or was allowed to delete surplus replicas. Obsolete receipts are
+//! counted and ignored.
 //!
-//! The newest [`RECEIPTS_KEPT_MAX`] changes are kept in the state. This module never deletes the data of chunks.
+//! The newest [`RECEIPTS_KEPT_MAX`] changes are kept in the state. This module never deletes the
+//! data of chunks.
 
 use super::coding::RecordedStripe;
 use crate::erasure::{Coding, CodingStage};
@@ -26,7 +30,8 @@ pub struct RecordReceipts {
     pub reporter: NodeId,
     /// The incarnation of the node that executed the orders.
     pub incarnation: Incarnation,
-    /// The results of the orders, at most [`REPORTS_PER_HEARTBEAT_MAX`](crate::limit::REPORTS_PER_HEARTBEAT_MAX).
+    /// The results of the orders, at most
+    /// [`REPORTS_PER_HEARTBEAT_MAX`](crate::limit::REPORTS_PER_HEARTBEAT_MAX).
     pub receipts: Vec<Receipt>,
 }
 
@@ -47,16 +52,23 @@ pub fn record(tx: &mut Transaction<'_>, command: &RecordReceipts) -> Result<(), 
 }
 
 /// Records the result of one repair order. Returns false if the result changes nothing.
-fn apply_receipt(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receipt) -> Result<bool, MetadataError> {
+fn apply_receipt(
+    tx: &mut Transaction<'_>,
+    source: &NodeRecord,
+    receipt: &Receipt,
+) -> Result<bool, MetadataError> {
     let number = receipt.chunk.blob.number;
     let index = receipt.chunk.index.group();
     let slot = receipt.chunk.index.slot();
 
     // Ignore the receipt if the chunk no longer exists, or was written again.
     let record = tx.get(BLOBS, number)?;
-    let Some(record) = record.filter(|record| record.random == receipt.chunk.blob.random) else { return Ok(false) };
+    let Some(record) = record.filter(|record| record.random == receipt.chunk.blob.random) else {
+        return Ok(false);
+    };
     let Some(mut group) = tx.get(GROUPS, (number, index))? else { return Ok(false) };
-    let is_current_epoch = group.placement_of(slot).is_some_and(|placement| placement.epoch == receipt.epoch);
+    let is_current_epoch =
+        group.placement_of(slot).is_some_and(|placement| placement.epoch == receipt.epoch);
     if !is_current_epoch {
         return Ok(false);
     }
@@ -64,19 +76,27 @@ fn apply_receipt(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receip
     if receipt.outcome == OrderOutcome::Disagrees
         && let Some(coding) = *group.coding
     {
-        // Abandon parity that is still being built, because either host may be wrong. Completed parity stays: two hosts agreed on it, so the reporter must be wrong.
+        // Abandon parity that is still being built, because either host may be wrong. Completed
+        // parity stays: two hosts agreed on it, so the reporter must be wrong.
         tx.counters.coding.disagreements += 1;
         if coding.stage == CodingStage::Building && index.is_parity() {
-            tx.set_coding((number, index), Coding { stage: CodingStage::Leaving, ..coding }, record.copies())?;
+            tx.set_coding(
+                (number, index),
+                Coding { stage: CodingStage::Leaving, ..coding },
+                record.copies(),
+            )?;
         }
         return Ok(true);
     }
 
     let old_group = group.clone();
     let change = match (receipt.outcome, receipt.copy) {
-        (OrderOutcome::Done { read_back }, _) if group.checksum(slot) != Some(read_back) => return Ok(false),
+        (OrderOutcome::Done { read_back }, _) if group.checksum(slot) != Some(read_back) => {
+            return Ok(false);
+        }
         (OrderOutcome::Done { read_back }, Some(order)) => {
-            let Some(AddedReplica { replaced }) = add_replica(tx, &mut group, receipt.chunk, &order, record.copies())?
+            let Some(AddedReplica { replaced }) =
+                add_replica(tx, &mut group, receipt.chunk, &order, record.copies())?
             else {
                 return Ok(false);
             };
@@ -87,14 +107,22 @@ fn apply_receipt(tx: &mut Transaction<'_>, source: &NodeRecord, receipt: &Receip
                 note_agreement(tx, &mut group, slot, source)?;
             }
             let was_counted = reason == CopyReason::Found && holds(&old_group, slot, source);
-            if was_counted { None } else { Some(CopyChange::Made { target, replaced, reason, read_back }) }
+            if was_counted {
+                None
+            } else {
+                Some(CopyChange::Made { target, replaced, reason, read_back })
+            }
         }
         (OrderOutcome::Done { .. }, None) => {
             group.verify(slot, placed(source), source.incarnation);
             None
         }
-        (OrderOutcome::SourceMissing, _) => uncount(tx, &mut group, source, receipt)?.then_some(CopyChange::Missing),
-        (OrderOutcome::SourceDamaged, _) => uncount(tx, &mut group, source, receipt)?.then_some(CopyChange::Damaged),
+        (OrderOutcome::SourceMissing, _) => {
+            uncount(tx, &mut group, source, receipt)?.then_some(CopyChange::Missing)
+        }
+        (OrderOutcome::SourceDamaged, _) => {
+            uncount(tx, &mut group, source, receipt)?.then_some(CopyChange::Damaged)
+        }
         _ => return Ok(false),
     };
 
@@ -128,13 +156,20 @@ fn record_change(
         CopyChange::Missing | CopyChange::Damaged => tx.counters.losses += 1,
     }
 
-    let record = ReceiptRecord { at: tx.counters.time, chunk: receipt.chunk, epoch: receipt.epoch, source, change };
+    let record = ReceiptRecord {
+        at: tx.counters.time,
+        chunk: receipt.chunk,
+        epoch: receipt.epoch,
+        source,
+        change,
+    };
     RECEIPTS.push_within(&mut tx.state, &record, RECEIPTS_KEPT_MAX)
 }
 
 /// Marks a parity chunk as agreed if `sender` is on a different host than the encoder.
 ///
-/// The sender produced the chunk with the recorded checksum. Until a second host has done that, the leader always has the chunk recomputed rather than copied.
+/// The sender produced the chunk with the recorded checksum. Until a second host has done that, the
+/// leader always has the chunk recomputed rather than copied.
 fn note_agreement(
     tx: &Transaction<'_>,
     parity: &mut GroupRecord,
@@ -150,7 +185,8 @@ fn note_agreement(
     Ok(())
 }
 
-/// Returns how many shards of a chunk's stripe have a disk of their own, or zero if it is not coded.
+/// Returns how many shards of a chunk's stripe have a disk of their own, or zero if it is not
+/// coded.
 ///
 /// Ignores the chunk's replica on the node `without`.
 fn spread_shards(
@@ -159,11 +195,19 @@ fn spread_shards(
     chunk: ChunkId,
     without: Option<NodeId>,
 ) -> Result<usize, MetadataError> {
-    let Some(coding) = group.coding.filter(|coding| coding.stage == CodingStage::Coded) else { return Ok(0) };
+    let Some(coding) = group.coding.filter(|coding| coding.stage == CodingStage::Coded) else {
+        return Ok(0);
+    };
 
     let mut generations = StoreGenerations::default();
-    let stripe =
-        RecordedStripe::read(&tx.state, &mut generations, chunk.blob.number, chunk.index, group, coding.shape)?;
+    let stripe = RecordedStripe::read(
+        &tx.state,
+        &mut generations,
+        chunk.blob.number,
+        chunk.index,
+        group,
+        coding.shape,
+    )?;
     let holders = stripe.holders(|shard, node, _| (shard, Some(node)) != (chunk.index, without));
     Ok(generations.spread_limit(&tx.state)?.assign(&holders).iter().flatten().count())
 }
@@ -176,7 +220,8 @@ struct AddedReplica {
 
 /// Records a new replica, and removes the one that it replaces if that is safe.
 ///
-/// Returns `None` and changes nothing if the target node has restarted since the order, or may have deleted the replica.
+/// Returns `None` and changes nothing if the target node has restarted since the order, or may have
+/// deleted the replica.
 fn add_replica(
     tx: &Transaction<'_>,
     group: &mut GroupRecord,
@@ -184,13 +229,15 @@ fn add_replica(
     order: &CopyOrder,
     replication: u8,
 ) -> Result<Option<AddedReplica>, MetadataError> {
-    let is_current = |node: &NodeRecord| (node.incarnation, node.drops) == (order.incarnation, order.drops);
+    let is_current =
+        |node: &NodeRecord| (node.incarnation, node.drops) == (order.incarnation, order.drops);
     let Some(target) = tx.node(order.target)?.filter(is_current) else { return Ok(None) };
 
     let slot = chunk.index.slot();
     let replicas_before = count_replicas(tx, group, slot)?;
     let shards_before = spread_shards(tx, group, chunk, None)?;
-    let replication = group.coding.map_or(replication, |coding| coding.copies(chunk.index.group(), replication));
+    let replication =
+        group.coding.map_or(replication, |coding| coding.copies(chunk.index.group(), replication));
 
     if group.coding.is_some() {
         // Forget the bad replica first, because a shard can be rebuilt on the same disk.
@@ -199,20 +246,25 @@ fn add_replica(
     // The new replica counts as verified only when its own node reports that.
     group.add_holders(slot, &[placed(&target)]);
 
-    // Keep the old replica if the target has started to drain since the order, because the target may already be switched off.
+    // Keep the old replica if the target has started to drain since the order, because the target
+    // may already be switched off.
     let replaced = match order.replaces {
         Some(node) if node != order.target && target.mode.stays() => node,
         _ => return Ok(Some(AddedReplica { replaced: None })),
     };
 
-    // An old replica that still counts is removed only if enough others remain. If the order assumed that it was lost with its store, it stays: the node has received a new replica since.
+    // An old replica that still counts is removed only if enough others remain. If the order
+    // assumed that it was lost with its store, it stays: the node has received a new replica since.
     let replicas_after = count_replicas(tx, group, slot)?;
     let still_counts = tx.node(replaced)?.is_some_and(|node| holds(group, slot, &node));
-    let has_enough_others = replicas_after > replicas_before || replicas_after > u32::from(replication);
+    let has_enough_others =
+        replicas_after > replicas_before || replicas_after > u32::from(replication);
     let is_surplus = order.reason != CopyReason::StoreLost && has_enough_others;
 
-    // It also stays if the stripe's spread would suffer: the new replica may be next to another shard.
-    let may_remove = !still_counts || (is_surplus && spread_shards(tx, group, chunk, Some(replaced))? >= shards_before);
+    // It also stays if the stripe's spread would suffer: the new replica may be next to another
+    // shard.
+    let may_remove = !still_counts
+        || (is_surplus && spread_shards(tx, group, chunk, Some(replaced))? >= shards_before);
     let is_removed = may_remove && group.remove_copy(slot, replaced);
     Ok(Some(AddedReplica { replaced: is_removed.then_some(replaced) }))
 }
@@ -232,7 +284,8 @@ fn uncount(
         return Ok(group.remove_copy(slot, source.node));
     }
 
-    // A report without an order can be outdated. Leave the replica unchecked then, so that repair checks it again.
+    // A report without an order can be outdated. Leave the replica unchecked then, so that repair
+    // checks it again.
     let checked_in = if receipt.mark == OrderMark::NONE { None } else { Some(source.incarnation) };
     group.mark_bad(slot, placed(source), checked_in);
     Ok(was_counted)
@@ -244,7 +297,11 @@ fn holds(group: &GroupRecord, slot: u32, node: &NodeRecord) -> bool {
 }
 
 /// Counts a chunk's replicas, except those in stores (data directories) that were replaced.
-fn count_replicas(tx: &Transaction<'_>, group: &GroupRecord, slot: u32) -> Result<u32, MetadataError> {
+fn count_replicas(
+    tx: &Transaction<'_>,
+    group: &GroupRecord,
+    slot: u32,
+) -> Result<u32, MetadataError> {
     let mut count = 0;
     for holder in group.holders().iter().filter(|holder| holder.held.has(slot)) {
         if tx.node(holder.node)?.is_some_and(|node| holder.is_on(placed(&node))) {
@@ -272,13 +329,18 @@ pub fn receipts(
 }
 
 /// Returns the matches among the [`REPAIR_PAGE_MAX`] receipts before the cursor, newest first.
-pub fn find_receipts(view: &dyn StateReader, request: &FindReceipts) -> Result<FoundReceipts, StateError> {
+pub fn find_receipts(
+    view: &dyn StateReader,
+    request: &FindReceipts,
+) -> Result<FoundReceipts, StateError> {
     let QueueBounds { first: oldest, next } = RECEIPTS.bounds(view)?;
     let end = next.min(request.before);
     let first = end.saturating_sub(REPAIR_PAGE_MAX as u64);
 
     let matches_filter = |receipt: &ReceiptRecord| match (request.filter, &receipt.change) {
-        (ReceiptFilter::Chunk(number, index), _) => (receipt.chunk.blob.number, receipt.chunk.index) == (number, index),
+        (ReceiptFilter::Chunk(number, index), _) => {
+            (receipt.chunk.blob.number, receipt.chunk.index) == (number, index)
+        }
         (ReceiptFilter::Node(node), CopyChange::Made { target, replaced, .. }) => {
             [receipt.source, *target].contains(&node) || *replaced == Some(node)
         }

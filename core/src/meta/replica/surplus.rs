@@ -1,10 +1,17 @@
 //! Lets storage nodes delete surplus replicas.
 //!
-//! A replica becomes surplus when it is moved, when a file needs fewer replicas, or when a node returns after its replicas were replaced. The node asks for permission before deleting it. The log entry that grants permission also removes the replica from the records, so a recorded replica is never deleted. Permission requires enough other verified replicas on live nodes, in enough failure domains.
+//! A replica becomes surplus when it is moved, when a file needs fewer replicas, or when a node
+//! returns after its replicas were replaced. The node asks for permission before deleting it. The
+//! log entry that grants permission also removes the replica from the records, so a recorded
+//! replica is never deleted. Permission requires enough other verified replicas on live nodes, in
+//! enough failure domains.
 //!
-//! A shard of a stripe needs no other replicas, but every shard must keep a disk of its own. See [`is_surplus`].
+//! A shard of a stripe needs no other replicas, but every shard must keep a disk of its own. See
+//! [`is_surplus`].
 //!
-//! Late messages must not add the deleted replica again. [`GroupRecord::drop_copy`] closes the group to upload reports, and [`NodeRecord::drops`](crate::meta::NodeRecord::drops) makes the receipts of earlier orders obsolete.
+//! Late messages must not add the deleted replica again. [`GroupRecord::drop_copy`] closes the
+//! group to upload reports, and [`NodeRecord::drops`](crate::meta::NodeRecord::drops) makes the
+//! receipts of earlier orders obsolete.
 
 use super::coding::RecordedStripe;
 use crate::erasure::CodingStage;
@@ -32,7 +39,8 @@ pub struct UncountCopies {
     pub incarnation: Incarnation,
     /// The chunks, at most [`DROPPED_COPIES_MAX`](crate::limit::DROPPED_COPIES_MAX).
     pub records: Vec<InventoryRecord>,
-    /// The storage nodes that the leader considers alive. Only their replicas can justify a deletion.
+    /// The storage nodes that the leader considers alive. Only their replicas can justify a
+    /// deletion.
     pub alive: BTreeSet<NodeId>,
 }
 
@@ -63,8 +71,9 @@ impl OtherCopies<'_> {
 ///
 /// Only replicas that their nodes have verified since they started count.
 ///
-/// - Without parity, and in the stage `Leaving`, the chunk needs `replication` other replicas in enough
-///   failure domains. A parity chunk needs that many replicas of each data chunk in its stripe.
+/// - Without parity, and in the stage `Leaving`, the chunk needs `replication` other replicas in
+///   enough failure domains. A parity chunk needs that many replicas of each data chunk in its
+///   stripe.
 /// - In the stage `Building`, nothing is surplus.
 /// - In the stage `Coded`, each shard of the stripe needs a disk of its own, within the
 ///   [`SpreadLimit`](crate::erasure::SpreadLimit).
@@ -99,8 +108,11 @@ pub fn is_surplus(
     }
 
     let mut other_holders = Vec::new();
-    for holder in group.holders().iter().filter(|holder| holder.node != node && holder.held.has(slot)) {
-        let is_verified = generations.verified(view, holder)?.is_some_and(|chunks| chunks.has(slot));
+    for holder in
+        group.holders().iter().filter(|holder| holder.node != node && holder.held.has(slot))
+    {
+        let is_verified =
+            generations.verified(view, holder)?.is_some_and(|chunks| chunks.has(slot));
         if is_verified && alive.contains(&holder.node) {
             other_holders.push(holder.node);
         }
@@ -118,12 +130,18 @@ pub fn is_surplus(
 }
 
 /// Removes a storage node's surplus replicas from the records, so that the node can delete them.
-pub fn uncount(tx: &mut Transaction<'_>, command: &UncountCopies) -> Result<DroppedCopies, MetadataError> {
+pub fn uncount(
+    tx: &mut Transaction<'_>,
+    command: &UncountCopies,
+) -> Result<DroppedCopies, MetadataError> {
     drop_copies(tx, command, false)
 }
 
 /// Like [`uncount`], but requires each shard of a stripe to be on its own host.
-pub fn uncount_spread(tx: &mut Transaction<'_>, command: &UncountSpreadCopies) -> Result<DroppedCopies, MetadataError> {
+pub fn uncount_spread(
+    tx: &mut Transaction<'_>,
+    command: &UncountSpreadCopies,
+) -> Result<DroppedCopies, MetadataError> {
     drop_copies(tx, &command.0, true)
 }
 
@@ -176,7 +194,15 @@ fn drop_copy(
         return Ok(false);
     }
 
-    if !is_surplus(&tx.state, generations, record.chunk, &group, blob_record.copies(), node, others)? {
+    if !is_surplus(
+        &tx.state,
+        generations,
+        record.chunk,
+        &group,
+        blob_record.copies(),
+        node,
+        others,
+    )? {
         return Ok(false);
     }
 

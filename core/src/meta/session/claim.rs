@@ -1,6 +1,8 @@
 //! Grants, releases and lists claims on files.
 //!
-//! A claim is *lost* when its user loses the rights for it. Other sessions can then lock the file, and the file can be freed. The client is not notified, so its session can neither lock nor change the file until it releases the claim.
+//! A claim is *lost* when its user loses the rights for it. Other sessions can then lock the file,
+//! and the file can be freed. The client is not notified, so its session can neither lock nor
+//! change the file until it releases the claim.
 
 use super::{expired, lifetime};
 use crate::id::{InodeId, SessionId};
@@ -20,7 +22,9 @@ const LOCK_BYTES_MAX: usize = 32;
 
 /// Sets or releases a session's claim on a file.
 ///
-/// A request changes nothing if it, or a later request in the same slot, has already run. A conflicting request also uses up its number. Otherwise a duplicate could take the lock after the client has stopped waiting.
+/// A request changes nothing if it, or a later request in the same slot, has already run. A
+/// conflicting request also uses up its number. Otherwise a duplicate could take the lock after the
+/// client has stopped waiting.
 pub fn set(tx: &mut Transaction<'_>, request: &SetClaim) -> Result<ClaimOutcome, MetadataError> {
     let SetClaim { session, inode, number, ref locks } = *request;
     let mut record = lifetime::of_user(&tx.state, session, &tx.request.user)?;
@@ -80,7 +84,9 @@ fn replace_claim(
     }
     recount(tx, record, old_count, new_count)?;
 
-    let was_held = |lock: &Lock| old_locks.iter().flatten().any(|old| old.covers(lock) && old.process == lock.process);
+    let was_held = |lock: &Lock| {
+        old_locks.iter().flatten().any(|old| old.covers(lock) && old.process == lock.process)
+    };
     let takes_new_lock = locks.iter().flatten().any(|lock| !was_held(lock));
     if takes_new_lock {
         expired::handle_lock(tx, inode)?;
@@ -128,7 +134,11 @@ fn count(locks: &[Lock]) -> usize {
 }
 
 /// Fails if a claim of `new_count` locks would exceed the file's lock limit.
-fn check_space(tx: &Transaction<'_>, other_claims: &FileClaims, new_count: usize) -> Result<(), MetadataError> {
+fn check_space(
+    tx: &Transaction<'_>,
+    other_claims: &FileClaims,
+    new_count: usize,
+) -> Result<(), MetadataError> {
     let total = new_count + other_claims.0.values().map(|locks| count(locks)).sum::<usize>();
 
     // A user must leave as many locks free as it holds, so that it cannot use up the limit alone.
@@ -186,7 +196,9 @@ pub fn take_away(
 /// Fails with [`Refusal::LockLost`] if the request's session has lost its claim on the file.
 pub fn check_not_lost(tx: &Transaction<'_>, inode: InodeId) -> Result<(), MetadataError> {
     match tx.request.session {
-        Some(session) if LOST_CLAIMS.contains(&tx.state, (session, inode))? => Err(Refusal::LockLost.into()),
+        Some(session) if LOST_CLAIMS.contains(&tx.state, (session, inode))? => {
+            Err(Refusal::LockLost.into())
+        }
         _ => Ok(()),
     }
 }
@@ -204,15 +216,23 @@ fn can_add(other_claims: &FileClaims, locks: &[Lock]) -> Result<bool, Refusal> {
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn find_conflict(view: &dyn StateReader, request: &FindConflict) -> Result<Option<Lock>, StateError> {
-    Ok(CLAIMS.get(view, request.inode)?.and_then(|claims| claims.conflict(request.session, &request.lock).cloned()))
+pub fn find_conflict(
+    view: &dyn StateReader,
+    request: &FindConflict,
+) -> Result<Option<Lock>, StateError> {
+    Ok(CLAIMS
+        .get(view, request.inode)?
+        .and_then(|claims| claims.conflict(request.session, &request.lock).cloned()))
 }
 
 /// Returns the requested files that have no name but are still readable.
 ///
 /// # Errors
 /// [`Refusal::TooLarge`] if the request has too many files.
-pub fn find_unlinked(view: &dyn StateReader, request: &FindUnlinked) -> Result<Vec<InodeId>, MetadataError> {
+pub fn find_unlinked(
+    view: &dyn StateReader,
+    request: &FindUnlinked,
+) -> Result<Vec<InodeId>, MetadataError> {
     if request.inodes.len() > CHECKED_INODES_MAX {
         return Err(Refusal::TooLarge.into());
     }
@@ -230,7 +250,10 @@ pub fn find_unlinked(view: &dyn StateReader, request: &FindUnlinked) -> Result<V
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn list_claims(view: &dyn StateReader, request: &ListClaims) -> Result<Vec<ClaimInfo>, StateError> {
+pub fn list_claims(
+    view: &dyn StateReader,
+    request: &ListClaims,
+) -> Result<Vec<ClaimInfo>, StateError> {
     let session = request.session;
     let mut page = Vec::new();
     let mut budget = PageBudget::new(u32::MAX);
@@ -238,7 +261,11 @@ pub fn list_claims(view: &dyn StateReader, request: &ListClaims) -> Result<Vec<C
     let mut files = files.after_key(request.after.map(|after| (session, after))).scan();
 
     while let Some(((_, inode), ())) = files.next(view)? {
-        let locks = CLAIMS.referred(view, inode)?.0.remove(&session).ok_or_else(|| CLAIMS.damaged(inode))?;
+        let locks = CLAIMS
+            .referred(view, inode)?
+            .0
+            .remove(&session)
+            .ok_or_else(|| CLAIMS.damaged(inode))?;
         let (name, is_linked) = match inodes::get(view, inode)? {
             Some(file) => (description::name_of(view, inode, &file)?, file.links() > 0),
             None => (FileName::of_nameless(inode), false),

@@ -1,17 +1,21 @@
 //! Remembers the locks of expired sessions, and restores them if their files are still untouched.
 //!
-//! An expired session has no claims, so it blocks no other session. It can be resumed only if the result is the same as if its lease had never expired.
+//! An expired session has no claims, so it blocks no other session. It can be resumed only if the
+//! result is the same as if its lease had never expired.
 
 use super::{claim, lifetime};
 use crate::checksum::Digest;
 use crate::id::{InodeId, SessionId};
 use crate::limit::{
-    CLAIMED_FILES_MAX, EXPIRED_SESSION_KEPT_MS, FILE_LOCKS_MAX, FORGOTTEN_SESSIONS_MAX, USER_LOCKS_MAX,
+    CLAIMED_FILES_MAX, EXPIRED_SESSION_KEPT_MS, FILE_LOCKS_MAX, FORGOTTEN_SESSIONS_MAX,
+    USER_LOCKS_MAX,
 };
 use crate::meta::cluster::{allotment, event, query};
 use crate::meta::inode::{description, inodes};
 use crate::meta::record::{ExpiredLocks, ExpiredSession, FileFingerprint, Resource, SessionRecord};
-use crate::meta::state::{ALLOTMENTS, CLAIMED_BY, CLAIMS, EXPIRED_LOCKS, EXPIRED_SESSIONS, SESSIONS, Transaction};
+use crate::meta::state::{
+    ALLOTMENTS, CLAIMED_BY, CLAIMS, EXPIRED_LOCKS, EXPIRED_SESSIONS, SESSIONS, Transaction,
+};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{Decision, EndSession, ExpireSession, ForgetSessions, Lock, ResumeSession};
 use crate::refusal::Refusal;
@@ -28,7 +32,12 @@ pub fn expire(
     let mut held_files = Vec::new();
     let files = CLAIMED_BY.range((session, InodeId(0))..=(session, InodeId(u64::MAX)));
     for (_, inode) in files.keys(&tx.state, CLAIMED_FILES_MAX as usize)? {
-        match CLAIMS.referred(&tx.state, inode)?.0.remove(&session).ok_or_else(|| CLAIMS.damaged(inode))? {
+        match CLAIMS
+            .referred(&tx.state, inode)?
+            .0
+            .remove(&session)
+            .ok_or_else(|| CLAIMS.damaged(inode))?
+        {
             locks if locks.is_empty() => held_files.push(inode),
             locks => locked_files.push((inode, locks)),
         }
@@ -38,8 +47,12 @@ pub fn expire(
 
     // Remember the session only if it had locks, lost no claims, and fits within its user's limit.
     let has_lost_claims = locked_files.len() + held_files.len() < record.files as usize;
-    let remembered_locks = tx.get(ALLOTMENTS, (record.user.clone(), Resource::ExpiredLocks))?.unwrap_or(0);
-    if locked_files.is_empty() || has_lost_claims || remembered_locks + record.locks > USER_LOCKS_MAX {
+    let remembered_locks =
+        tx.get(ALLOTMENTS, (record.user.clone(), Resource::ExpiredLocks))?.unwrap_or(0);
+    if locked_files.is_empty()
+        || has_lost_claims
+        || remembered_locks + record.locks > USER_LOCKS_MAX
+    {
         return Ok(label);
     }
 
@@ -58,7 +71,10 @@ pub fn expire(
 }
 
 /// Resumes an expired session with all its claims, or fails with [`Refusal::SessionEnded`].
-pub fn resume(tx: &mut Transaction<'_>, &ResumeSession { session }: &ResumeSession) -> Result<(), MetadataError> {
+pub fn resume(
+    tx: &mut Transaction<'_>,
+    &ResumeSession { session }: &ResumeSession,
+) -> Result<(), MetadataError> {
     let Some(expired) = tx.get(EXPIRED_SESSIONS, session)? else {
         // Succeed if the session is still open, or was already resumed.
         return lifetime::of_user(&tx.state, session, &tx.request.user).map(drop);
@@ -71,20 +87,31 @@ pub fn resume(tx: &mut Transaction<'_>, &ResumeSession { session }: &ResumeSessi
     let mut claims: Vec<_> = expired.held.iter().map(|inode| (*inode, Vec::new())).collect();
     for &inode in &expired.locked {
         match tx.get(EXPIRED_LOCKS, (inode, session))? {
-            Some(ExpiredLocks { locks, file }) if file == fingerprint(tx, inode)? => claims.push((inode, locks)),
+            Some(ExpiredLocks { locks, file }) if file == fingerprint(tx, inode)? => {
+                claims.push((inode, locks))
+            }
             _ => return Err(Refusal::SessionEnded.into()),
         }
     }
 
     forget(tx, session)?;
-    let mut record = SessionRecord { files: 0, locks: 0, is_privileged: tx.request.is_privileged, ..expired.record };
+    let mut record = SessionRecord {
+        files: 0,
+        locks: 0,
+        is_privileged: tx.request.is_privileged,
+        ..expired.record
+    };
     lifetime::admit(tx)?;
     for (inode, locks) in claims {
         claim::restore(tx, session, &mut record, inode, locks)?;
     }
     tx.put(SESSIONS, session, &record);
 
-    Ok(event::add(tx, tx.request.received, Decision::SessionResumed { session, label: record.label })?)
+    Ok(event::add(
+        tx,
+        tx.request.received,
+        Decision::SessionResumed { session, label: record.label },
+    )?)
 }
 
 /// Returns the locks that [`resume`] would restore, so that the caller's rights can be checked.
@@ -109,9 +136,11 @@ pub fn locks_of(
 
 /// Drops a file's expired locks, because a session has taken a new lock on the file.
 ///
-/// The expired sessions can then no longer be resumed, even if the locks do not conflict. QEMU, for example, excludes other processes by taking shared locks and testing for them.
+/// The expired sessions can then no longer be resumed, even if the locks do not conflict. QEMU, for
+/// example, excludes other processes by taking shared locks and testing for them.
 pub fn handle_lock(tx: &mut Transaction<'_>, inode: InodeId) -> Result<(), StateError> {
-    // The expired sessions all held their locks at the same time, so `FILE_LOCKS_MAX` bounds their number.
+    // The expired sessions all held their locks at the same time, so `FILE_LOCKS_MAX` bounds their
+    // number.
     let rows = EXPIRED_LOCKS.range((inode, SessionId(0))..=(inode, SessionId(u64::MAX)));
     for key in rows.keys(&tx.state, FILE_LOCKS_MAX)? {
         tx.delete(EXPIRED_LOCKS, key);
@@ -123,7 +152,9 @@ pub fn handle_lock(tx: &mut Transaction<'_>, inode: InodeId) -> Result<(), State
 ///
 /// Only the session's user and administrators may do this.
 pub fn forget(tx: &mut Transaction<'_>, session: SessionId) -> Result<(), MetadataError> {
-    let Some(ExpiredSession { record, locked, .. }) = tx.get(EXPIRED_SESSIONS, session)? else { return Ok(()) };
+    let Some(ExpiredSession { record, locked, .. }) = tx.get(EXPIRED_SESSIONS, session)? else {
+        return Ok(());
+    };
     if record.user != tx.request.user && !tx.request.is_privileged {
         return Err(Refusal::NotPermitted.into());
     }
@@ -132,7 +163,10 @@ pub fn forget(tx: &mut Transaction<'_>, session: SessionId) -> Result<(), Metada
 }
 
 /// Forgets the listed sessions, unless they have been resumed.
-pub fn forget_listed(tx: &mut Transaction<'_>, command: &ForgetSessions) -> Result<(), MetadataError> {
+pub fn forget_listed(
+    tx: &mut Transaction<'_>,
+    command: &ForgetSessions,
+) -> Result<(), MetadataError> {
     for session in &command.sessions {
         forget(tx, *session)?;
     }
@@ -142,14 +176,20 @@ pub fn forget_listed(tx: &mut Transaction<'_>, command: &ForgetSessions) -> Resu
 /// Returns up to [`FORGOTTEN_SESSIONS_MAX`] expired sessions that conflict with the requested lock.
 ///
 /// They must be forgotten before the client is told that there is no conflict.
-pub fn in_conflict(view: &dyn StateReader, request: &FindConflict) -> Result<ForgetSessions, StateError> {
-    let mut rows = EXPIRED_LOCKS.range((request.inode, SessionId(0))..=(request.inode, SessionId(u64::MAX))).scan();
+pub fn in_conflict(
+    view: &dyn StateReader,
+    request: &FindConflict,
+) -> Result<ForgetSessions, StateError> {
+    let mut rows = EXPIRED_LOCKS
+        .range((request.inode, SessionId(0))..=(request.inode, SessionId(u64::MAX)))
+        .scan();
     let mut sessions = Vec::new();
 
     while sessions.len() < FORGOTTEN_SESSIONS_MAX
         && let Some(((_, session), ExpiredLocks { locks, .. })) = rows.next(view)?
     {
-        let conflicts = Some(session) != request.session && locks.iter().any(|lock| lock.conflicts_with(&request.lock));
+        let conflicts = Some(session) != request.session
+            && locks.iter().any(|lock| lock.conflicts_with(&request.lock));
         if conflicts {
             sessions.push(session);
         }
@@ -179,7 +219,8 @@ fn remove(
     Ok(allotment::add(tx, &record.user, Resource::ExpiredLocks, -record.locks.cast_signed())?)
 }
 
-/// Returns the sessions that expired more than [`EXPIRED_SESSION_KEPT_MS`] ago. The leader forgets them.
+/// Returns the sessions that expired more than [`EXPIRED_SESSION_KEPT_MS`] ago. The leader forgets
+/// them.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -198,8 +239,17 @@ pub fn abandoned_sessions(view: &dyn StateReader) -> Result<Vec<SessionId>, Stat
 }
 
 /// Returns a file's current fingerprint, or `None` if the file does not exist or has expired.
-fn fingerprint(tx: &Transaction<'_>, inode: InodeId) -> Result<Option<FileFingerprint>, StateError> {
-    let Some(file) = inodes::usable(&tx.state, Some(tx.counters.time), inode)? else { return Ok(None) };
-    let name = if file.links() > 0 { Some(description::name_of(&tx.state, inode, &file)?) } else { None };
-    Ok(Some(FileFingerprint { changed: file.changed, name: name.map(|name| Digest::of(name.as_bytes())) }))
+fn fingerprint(
+    tx: &Transaction<'_>,
+    inode: InodeId,
+) -> Result<Option<FileFingerprint>, StateError> {
+    let Some(file) = inodes::usable(&tx.state, Some(tx.counters.time), inode)? else {
+        return Ok(None);
+    };
+    let name =
+        if file.links() > 0 { Some(description::name_of(&tx.state, inode, &file)?) } else { None };
+    Ok(Some(FileFingerprint {
+        changed: file.changed,
+        name: name.map(|name| Digest::of(name.as_bytes())),
+    }))
 }

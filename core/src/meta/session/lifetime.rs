@@ -2,7 +2,9 @@
 
 use super::expired;
 use crate::id::{InodeId, SessionId};
-use crate::limit::{CLAIMED_FILES_MAX, LIST_PAGE_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS, SESSIONS_MAX};
+use crate::limit::{
+    CLAIMED_FILES_MAX, LIST_PAGE_MAX, SESSION_LABEL_BYTES_MAX, SESSION_SLOTS, SESSIONS_MAX,
+};
 use crate::meta::cluster::{allotment, query};
 use crate::meta::inode::hold;
 use crate::meta::record::{Resource, SessionRecord};
@@ -39,7 +41,8 @@ pub fn open(tx: &mut Transaction<'_>, request: &OpenSession) -> Result<SessionId
 /// Counts a new session for the caller, or fails if there are too many sessions.
 pub(super) fn admit(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
     let own_sessions = allotment::of_caller(tx, Resource::Sessions)?;
-    // A user must leave as many sessions free as it already has, so that it cannot use up all of them.
+    // A user must leave as many sessions free as it already has, so that it cannot use up all of
+    // them.
     let reserve = if tx.request.is_privileged { 0 } else { own_sessions };
     if tx.counters.sessions + reserve >= SESSIONS_MAX {
         return Err(Refusal::TooManyLocks.into());
@@ -50,7 +53,10 @@ pub(super) fn admit(tx: &mut Transaction<'_>) -> Result<(), MetadataError> {
 }
 
 /// Ends a session permanently. Returns its label if it had claims.
-pub fn end(tx: &mut Transaction<'_>, &EndSession { session }: &EndSession) -> Result<Option<String>, MetadataError> {
+pub fn end(
+    tx: &mut Transaction<'_>,
+    &EndSession { session }: &EndSession,
+) -> Result<Option<String>, MetadataError> {
     let Some(record) = tx.get(SESSIONS, session)? else {
         expired::forget(tx, session)?;
         return Ok(None);
@@ -91,7 +97,11 @@ fn remove(tx: &mut Transaction<'_>, session: SessionId) -> Result<(), MetadataEr
 }
 
 /// Returns an open session. Fails if it has ended, or does not belong to `user`.
-pub fn of_user(view: &dyn StateReader, session: SessionId, user: &str) -> Result<SessionRecord, MetadataError> {
+pub fn of_user(
+    view: &dyn StateReader,
+    session: SessionId,
+    user: &str,
+) -> Result<SessionRecord, MetadataError> {
     let record = SESSIONS.get(view, session)?.ok_or(Refusal::SessionEnded)?;
     if record.user == user { Ok(record) } else { Err(Refusal::NotPermitted.into()) }
 }
@@ -100,7 +110,11 @@ pub fn of_user(view: &dyn StateReader, session: SessionId, user: &str) -> Result
 ///
 /// # Errors
 /// [`Refusal::SessionEnded`], or [`Refusal::NotPermitted`] if the session belongs to another user.
-pub fn session_lease(view: &dyn StateReader, session: SessionId, user: &str) -> Result<Duration, MetadataError> {
+pub fn session_lease(
+    view: &dyn StateReader,
+    session: SessionId,
+    user: &str,
+) -> Result<Duration, MetadataError> {
     of_user(view, session, user)?;
     Ok(lease(view)?)
 }
@@ -133,6 +147,12 @@ pub fn list_sessions(
     let rows = SESSIONS.range(..).after_key(request.after).rows(view, rows_max)?.into_iter();
     let rows = rows.filter(|(_, session)| user.is_none_or(|user| session.user == user));
 
-    let info = |(id, SessionRecord { user, label, opened, files, .. })| SessionInfo { id, user, label, opened, files };
+    let info = |(id, SessionRecord { user, label, opened, files, .. })| SessionInfo {
+        id,
+        user,
+        label,
+        opened,
+        files,
+    };
     Ok(rows.map(info).take_while(|info| budget.take(info.user.len() + info.label.len())).collect())
 }

@@ -8,16 +8,21 @@ use crate::limit::{SNAPSHOT_QUOTAS_MAX, SNAPSHOTS_MAX, USER_SNAPSHOTS_MAX};
 use crate::meta::cluster::{event, query};
 use crate::meta::inode::{mark, quota, usage};
 use crate::meta::record::{RootRecord, saturated};
-use crate::meta::state::{DELETED_SNAPSHOTS, PAST_BYTES, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction};
+use crate::meta::state::{
+    DELETED_SNAPSHOTS, PAST_BYTES, ROOTS, SNAPSHOT_NAMES, SNAPSHOTS, Transaction,
+};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
-    ChangeSnapshot, CreateSnapshot, Decision, EventPlace, MirrorRefusal, SnapshotAction, SnapshotAuthor, SnapshotEvent,
-    SnapshotInfo, SnapshotRefusal,
+    ChangeSnapshot, CreateSnapshot, Decision, EventPlace, MirrorRefusal, SnapshotAction,
+    SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal,
 };
 use crate::time::FileTime;
 
 /// Takes a snapshot for a user or an administrator.
-pub fn create(tx: &mut Transaction<'_>, request: &CreateSnapshot) -> Result<SnapshotInfo, MetadataError> {
+pub fn create(
+    tx: &mut Transaction<'_>,
+    request: &CreateSnapshot,
+) -> Result<SnapshotInfo, MetadataError> {
     SnapshotInfo::check_name(&request.name)?;
     let (root, mut record) = root::ready(tx, &request.directory)?;
     if find(&tx.state, root, &request.name)?.is_some() {
@@ -29,7 +34,8 @@ pub fn create(tx: &mut Transaction<'_>, request: &CreateSnapshot) -> Result<Snap
 
     let user = tx.request.user.clone();
     let is_user = !tx.request.is_privileged;
-    let author = if is_user { SnapshotAuthor::User(user) } else { SnapshotAuthor::Administrator(user) };
+    let author =
+        if is_user { SnapshotAuthor::User(user) } else { SnapshotAuthor::Administrator(user) };
     check_snapshot_count(tx, &record, &author)?;
     if is_user {
         check_retained_bytes(tx, root)?;
@@ -46,14 +52,17 @@ fn check_snapshot_count(
     author: &SnapshotAuthor,
 ) -> Result<(), MetadataError> {
     let snapshots = all(&tx.state, record)?;
-    let unscheduled_count = snapshots.iter().filter(|info| info.author != SnapshotAuthor::Schedule).count();
+    let unscheduled_count =
+        snapshots.iter().filter(|info| info.author != SnapshotAuthor::Schedule).count();
     let own_count = snapshots.iter().filter(|info| info.author == *author).count();
 
-    // Users can fill a quarter of the limit with unscheduled snapshots, and administrators half. The rest is left to the schedule.
+    // Users can fill a quarter of the limit with unscheduled snapshots, and administrators half.
+    // The rest is left to the schedule.
     let is_user = !tx.request.is_privileged;
     let unscheduled_max = if is_user { SNAPSHOTS_MAX / 4 } else { SNAPSHOTS_MAX / 2 };
     let is_at_user_limit = is_user && own_count >= USER_SNAPSHOTS_MAX;
-    if unscheduled_count >= unscheduled_max || snapshots.len() >= SNAPSHOTS_MAX || is_at_user_limit {
+    if unscheduled_count >= unscheduled_max || snapshots.len() >= SNAPSHOTS_MAX || is_at_user_limit
+    {
         return Err(SnapshotRefusal::TooMany.into());
     }
     Ok(())
@@ -63,7 +72,9 @@ fn check_snapshot_count(
 ///
 /// The limit is [`SNAPSHOT_QUOTAS_MAX`] times the lowest byte quota that applies to `root`.
 fn check_retained_bytes(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataError> {
-    let Some(quota) = quota::lowest_bytes(&tx.state, &mark::above(&tx.state, root)?)? else { return Ok(()) };
+    let Some(quota) = quota::lowest_bytes(&tx.state, &mark::above(&tx.state, root)?)? else {
+        return Ok(());
+    };
 
     let mut roots = root::of_caller(tx)?;
     roots.insert(root);
@@ -93,7 +104,8 @@ pub fn take(
     let bytes = saturated(usage.bytes);
     tx.put(SNAPSHOT_NAMES, (root, name.clone()), &number);
 
-    // Derive the id by hashing, because `apply` has no randomness. The cluster id is random, and a recovery can repeat a number but not its time.
+    // Derive the id by hashing, because `apply` has no randomness. The cluster id is random, and a
+    // recovery can repeat a number but not its time.
     let cluster = query::cluster(&tx.state)?.map(|(cluster, _)| cluster);
     let digest = Digest::of(&encode(&(cluster, number, time)));
     let id = SnapshotId(digest.0[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)));
@@ -112,8 +124,8 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), 
     let info = find(&tx.state, root, &request.name)?.ok_or(SnapshotRefusal::NoSuchSnapshot)?;
 
     let user = tx.request.user.clone();
-    let is_mirror_cleanup =
-        request.action == SnapshotAction::Delete && info.author == SnapshotAuthor::Mirror(user.clone());
+    let is_mirror_cleanup = request.action == SnapshotAction::Delete
+        && info.author == SnapshotAuthor::Mirror(user.clone());
     // Record no event when a mirror deletes its own snapshot, because it does so in each round.
     if !is_mirror_cleanup {
         record_event(tx, root, SnapshotEvent::Changed(request.name.clone(), request.action))?;
@@ -121,7 +133,8 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), 
 
     let checkpoint = ROOTS.referred(&tx.state, root)?.target().and_then(|target| target.checkpoint);
     let is_checkpoint = checkpoint.is_some_and(|checkpoint| checkpoint.number == info.number);
-    let may_delete = tx.request.is_privileged || is_mirror_cleanup || info.author == SnapshotAuthor::User(user);
+    let may_delete =
+        tx.request.is_privileged || is_mirror_cleanup || info.author == SnapshotAuthor::User(user);
     match request.action {
         SnapshotAction::Delete if is_checkpoint => Err(MirrorRefusal::IsCheckpoint.into()),
         SnapshotAction::Delete if !may_delete => Err(SnapshotRefusal::NotOwn.into()),
@@ -131,7 +144,11 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeSnapshot) -> Result<(), 
             deletion::advance_one(tx, root, info.number)
         }
         SnapshotAction::Hold | SnapshotAction::Release => {
-            tx.put(SNAPSHOTS, info.number, &SnapshotInfo { is_held: request.action == SnapshotAction::Hold, ..info });
+            tx.put(
+                SNAPSHOTS,
+                info.number,
+                &SnapshotInfo { is_held: request.action == SnapshotAction::Hold, ..info },
+            );
             Ok(())
         }
     }
@@ -152,7 +169,11 @@ pub fn delete(tx: &mut Transaction<'_>, info: &SnapshotInfo) -> Result<(), State
 }
 
 /// Renames a snapshot. The new name must be unused.
-pub fn rename(tx: &mut Transaction<'_>, number: CommitNumber, name: String) -> Result<(), StateError> {
+pub fn rename(
+    tx: &mut Transaction<'_>,
+    number: CommitNumber,
+    name: String,
+) -> Result<(), StateError> {
     let info = SNAPSHOTS.referred(&tx.state, number)?;
     let mut record = ROOTS.referred(&tx.state, info.root)?;
     touch(tx, &mut record);
@@ -175,7 +196,11 @@ fn touch(tx: &Transaction<'_>, record: &mut RootRecord) {
 }
 
 /// Returns the snapshot of a directory with this name, if there is one.
-pub fn find(view: &dyn StateReader, root: InodeId, name: &str) -> Result<Option<SnapshotInfo>, StateError> {
+pub fn find(
+    view: &dyn StateReader,
+    root: InodeId,
+    name: &str,
+) -> Result<Option<SnapshotInfo>, StateError> {
     // No table key can contain a NUL.
     if name.contains('\0') {
         return Ok(None);
@@ -191,7 +216,11 @@ pub fn all(view: &dyn StateReader, record: &RootRecord) -> Result<Vec<SnapshotIn
 }
 
 /// Records an event for the caller's change to a root's snapshots.
-pub fn record_event(tx: &mut Transaction<'_>, root: InodeId, change: SnapshotEvent) -> Result<(), StateError> {
+pub fn record_event(
+    tx: &mut Transaction<'_>,
+    root: InodeId,
+    change: SnapshotEvent,
+) -> Result<(), StateError> {
     let by = tx.request.user.clone();
     let place = EventPlace::new(root, &quota::directory_name(&tx.state, root)?);
     event::add(tx, tx.request.received, Decision::SnapshotsChanged { by, place, change })

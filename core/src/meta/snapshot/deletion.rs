@@ -1,6 +1,8 @@
 //! Cleans up the past rows of deleted snapshots, one page at a time.
 //!
-//! A row's *home* is the snapshot under which it is stored. Each row moves to the newest older snapshot that still reads it. If there is none, the row is deleted, and its blob is freed unless it has other references.
+//! A row's *home* is the snapshot under which it is stored. Each row moves to the newest older
+//! snapshot that still reads it. If there is none, the row is deleted, and its blob is freed unless
+//! it has other references.
 
 use super::root;
 use crate::id::{CommitNumber, InodeId};
@@ -18,14 +20,20 @@ pub fn advance(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
     if *tx.counters.snapshot_roots == 0 {
         return Ok(false);
     }
-    let Some((root, number)) = DELETED_SNAPSHOTS.range(..).keys(&tx.state, 1)?.pop() else { return Ok(false) };
+    let Some((root, number)) = DELETED_SNAPSHOTS.range(..).keys(&tx.state, 1)?.pop() else {
+        return Ok(false);
+    };
 
     advance_one(tx, root, number)?;
     Ok(true)
 }
 
 /// Moves or deletes one page of a deleted snapshot's past rows.
-pub fn advance_one(tx: &mut Transaction<'_>, root: InodeId, number: CommitNumber) -> Result<(), MetadataError> {
+pub fn advance_one(
+    tx: &mut Transaction<'_>,
+    root: InodeId,
+    number: CommitNumber,
+) -> Result<(), MetadataError> {
     let record = ROOTS.referred(&tx.state, root)?;
     let snapshot = Snapshot { root, number };
     let freed_before = tx.counters.freed_bytes;
@@ -70,9 +78,13 @@ fn next_home(
 ) -> Result<Option<CommitNumber>, StateError> {
     let home = match *key {
         PastKey::Entry(..) | PastKey::Inode(_) => record.newest_before(number),
-        PastKey::Extent(created, _) | PastKey::Share(created, _) => {
-            past::home_of_extents(&tx.state, root, record, VersionId { inode: row.owner, created }, number)?
-        }
+        PastKey::Extent(created, _) | PastKey::Share(created, _) => past::home_of_extents(
+            &tx.state,
+            root,
+            record,
+            VersionId { inode: row.owner, created },
+            number,
+        )?,
     };
     let Some(home) = home else { return Ok(None) };
 
@@ -94,7 +106,15 @@ fn forget_given_up(
 
     if let Some(version) = file.as_ref().and_then(InodeRecord::version)
         && PAST_GIVEN_UP.contains(&tx.state, (root, version.created))?
-        && past::newest_with(&tx.state, root, record, version.id(row.owner), CommitNumber::NOW, |_| true)?.is_none()
+        && past::newest_with(
+            &tx.state,
+            root,
+            record,
+            version.id(row.owner),
+            CommitNumber::NOW,
+            |_| true,
+        )?
+        .is_none()
     {
         tx.delete(PAST_GIVEN_UP, (root, version.created));
     }

@@ -1,6 +1,7 @@
 //! Compares a snapshot with a later snapshot, or with the live tree.
 //!
-//! Every difference has a past row at a snapshot between the two states, so only those rows are scanned.
+//! Every difference has a past row at a snapshot between the two states, so only those rows are
+//! scanned.
 
 use super::{catalog, root};
 use crate::id::{CommitNumber, InodeId};
@@ -16,7 +17,11 @@ use crate::refusal::Refusal;
 use crate::wire::metadata::{DiffCursor, DiffPage, DiffSnapshots, Difference, DifferenceKind};
 
 /// Returns one page of the differences between two states of a root.
-pub fn page(view: &dyn StateReader, root: InodeId, request: &DiffSnapshots) -> Result<DiffPage, MetadataError> {
+pub fn page(
+    view: &dyn StateReader,
+    root: InodeId,
+    request: &DiffSnapshots,
+) -> Result<DiffPage, MetadataError> {
     let number_of = |name: &str| -> Result<CommitNumber, MetadataError> {
         Ok(catalog::find(view, root, name)?.ok_or(SnapshotRefusal::NoSuchSnapshot)?.number)
     };
@@ -27,7 +32,8 @@ pub fn page(view: &dyn StateReader, root: InodeId, request: &DiffSnapshots) -> R
         return Err(SnapshotRefusal::WrongOrder.into());
     }
 
-    // Refuse to compare across the deletion of a snapshot: its rows move to older snapshots, and could pass the cursor.
+    // Refuse to compare across the deletion of a snapshot: its rows move to older snapshots, and
+    // could pass the cursor.
     if request.after.as_ref().is_some_and(|after| after.deletions != deletions) {
         return Err(SnapshotRefusal::DeletedMeanwhile.into());
     }
@@ -35,11 +41,15 @@ pub fn page(view: &dyn StateReader, root: InodeId, request: &DiffSnapshots) -> R
         return Err(Refusal::Unavailable.into());
     }
 
-    let comparison =
-        Comparison { view, earlier: Snapshot { root, number: from }, later: Snapshot { root, number: to } };
+    let comparison = Comparison {
+        view,
+        earlier: Snapshot { root, number: from },
+        later: Snapshot { root, number: to },
+    };
     let first_key_of = |number| (root, number, PastKey::Entry(InodeId(0), NameBytes::default()));
     let mut cursor = request.after.as_ref().map(|after| after.row.clone());
-    let mut rows = PAST_BY.range(first_key_of(from)..first_key_of(to)).after(cursor.as_deref()).scan();
+    let mut rows =
+        PAST_BY.range(first_key_of(from)..first_key_of(to)).after(cursor.as_deref()).scan();
     let mut page = DiffPage::default();
     let mut budget = PageBudget::new(u32::MAX);
 
@@ -51,9 +61,12 @@ pub fn page(view: &dyn StateReader, root: InodeId, request: &DiffSnapshots) -> R
             PastKey::Entry(directory, name) if is_first => comparison.of_entry(*directory, name)?,
             PastKey::Inode(id) if is_first => comparison.of_inode(*id)?,
             PastKey::Entry(..) | PastKey::Inode(_) => Vec::new(),
-            // Skip to the next snapshot. The remaining rows are extents and shares, whose changes the inodes already show.
+            // Skip to the next snapshot. The remaining rows are extents and shares, whose changes
+            // the inodes already show.
             PastKey::Extent(..) | PastKey::Share(..) => {
-                rows = PAST_BY.range(first_key_of(CommitNumber(number.0 + 1))..first_key_of(to)).scan();
+                rows = PAST_BY
+                    .range(first_key_of(CommitNumber(number.0 + 1))..first_key_of(to))
+                    .scan();
                 continue;
             }
         };
@@ -87,12 +100,18 @@ struct Comparison<'v> {
 impl Comparison<'_> {
     /// Returns an inode's earlier and later state, if it exists in both.
     fn both(&self, id: InodeId) -> Result<Option<(PastFile, PastFile)>, StateError> {
-        Ok(PastFile::read(self.view, self.earlier, id)?.zip(PastFile::read(self.view, self.later, id)?))
+        Ok(PastFile::read(self.view, self.earlier, id)?
+            .zip(PastFile::read(self.view, self.later, id)?))
     }
 
     /// Returns the removal and the addition of a directory entry, if it changed.
-    fn of_entry(&self, directory: InodeId, name: &NameBytes) -> Result<Vec<Difference>, StateError> {
-        let entry_in = |side| ENTRIES.get(&PastView::new(self.view, side), (directory, name.clone()));
+    fn of_entry(
+        &self,
+        directory: InodeId,
+        name: &NameBytes,
+    ) -> Result<Vec<Difference>, StateError> {
+        let entry_in =
+            |side| ENTRIES.get(&PastView::new(self.view, side), (directory, name.clone()));
         let old_target = entry_in(self.earlier)?;
         let new_target = entry_in(self.later)?;
         if old_target == new_target {
@@ -100,15 +119,20 @@ impl Comparison<'_> {
         }
 
         let mut differences = Vec::new();
-        for (side, target, kind) in
-            [(self.earlier, old_target, DifferenceKind::Removed), (self.later, new_target, DifferenceKind::Added)]
-        {
+        for (side, target, kind) in [
+            (self.earlier, old_target, DifferenceKind::Removed),
+            (self.later, new_target, DifferenceKind::Added),
+        ] {
             let Some(target) = target else { continue };
             let inode = target.inode();
 
             // Skip renames, which `of_inode` reports.
-            if !self.both(inode)?.is_some_and(|(before, after)| is_renamed(&before.record, &after.record)) {
-                let parent = PastFile::read(self.view, side, directory)?.ok_or_else(|| INODES.damaged(directory))?;
+            if !self
+                .both(inode)?
+                .is_some_and(|(before, after)| is_renamed(&before.record, &after.record))
+            {
+                let parent = PastFile::read(self.view, side, directory)?
+                    .ok_or_else(|| INODES.damaged(directory))?;
                 differences.push(Difference {
                     name: NameBytes::concat(&[&parent.name_below_root(self.view)?, name]),
                     kind,
@@ -125,20 +149,27 @@ impl Comparison<'_> {
 
         let mut changes = Vec::new();
         if is_renamed(&old_file.record, &new_file.record) {
-            changes.push((DifferenceKind::Renamed(old_file.name_below_root(self.view)?), &new_file));
+            changes
+                .push((DifferenceKind::Renamed(old_file.name_below_root(self.view)?), &new_file));
         }
 
-        let content = |file: &InodeRecord| (file.version().map(|version| version.commit), file.attributes);
+        let content =
+            |file: &InodeRecord| (file.version().map(|version| version.commit), file.attributes);
         if content(&old_file.record) != content(&new_file.record)
             || old_file.record.extended != new_file.record.extended
         {
             changes.push((DifferenceKind::Modified, &new_file));
 
-            // If a file with hard links has a new first name but still has the former one, report that name as modified too.
-            if let Some(old_link) =
-                old_file.record.first_link().filter(|link| Some(*link) != new_file.record.first_link())
-                && let Some(target) = ENTRIES
-                    .get(&PastView::new(self.view, self.later), (old_link.directory, old_link.component.clone()))?
+            // If a file with hard links has a new first name but still has the former one, report
+            // that name as modified too.
+            if let Some(old_link) = old_file
+                .record
+                .first_link()
+                .filter(|link| Some(*link) != new_file.record.first_link())
+                && let Some(target) = ENTRIES.get(
+                    &PastView::new(self.view, self.later),
+                    (old_link.directory, old_link.component.clone()),
+                )?
                 && target.inode() == inode
             {
                 changes.push((DifferenceKind::Modified, &old_file));
@@ -147,7 +178,9 @@ impl Comparison<'_> {
 
         changes
             .into_iter()
-            .map(|(kind, file)| Ok(Difference { name: file.name_below_root(self.view)?, kind, inode }))
+            .map(|(kind, file)| {
+                Ok(Difference { name: file.name_below_root(self.view)?, kind, inode })
+            })
             .collect()
     }
 }

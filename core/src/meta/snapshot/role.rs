@@ -10,16 +10,19 @@ use crate::meta::record::RootRecord;
 use crate::meta::state::{ROOTS, SNAPSHOTS, Transaction, USERS};
 use crate::meta::table::{MetadataError, StateError};
 use crate::model::{
-    ChangeMirror, CreateSnapshot, FileTarget, LATEST_SNAPSHOT, Mirror, MirrorChange, MirrorCheckpoint, MirrorGoal,
-    MirrorPace, MirrorRefusal, MirrorRole, MirrorRound, NewTarget, SetSnapshotSchedule, SnapshotAuthor, SnapshotEvent,
-    SnapshotInfo, SnapshotRefusal, SourceRole, TargetRole,
+    ChangeMirror, CreateSnapshot, FileTarget, LATEST_SNAPSHOT, Mirror, MirrorChange,
+    MirrorCheckpoint, MirrorGoal, MirrorPace, MirrorRefusal, MirrorRole, MirrorRound, NewTarget,
+    SetSnapshotSchedule, SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal, SourceRole,
+    TargetRole,
 };
 use crate::refusal::Refusal;
 use std::collections::BTreeSet;
 
 /// Applies an administrator's change to the mirror role of a root.
 pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), MetadataError> {
-    use MirrorChange::{Add, Allow, Confirm, Demote, Pause, Promote, Remove, Resume, Resync, SetPace};
+    use MirrorChange::{
+        Add, Allow, Confirm, Demote, Pause, Promote, Remove, Resume, Resync, SetPace,
+    };
     use MirrorRole::{Source, Target};
 
     let root = match &request.change {
@@ -31,9 +34,11 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
     };
 
     let old_mirror = tx.get(ROOTS, root)?.and_then(|record| record.mirror);
-    // After a recovery, a role stays unconfirmed until an administrator adds, promotes or confirms it.
+    // After a recovery, a role stays unconfirmed until an administrator adds, promotes or confirms
+    // it.
     let decides_role = matches!(request.change, Add(_) | Promote { .. } | Confirm);
-    let is_unconfirmed = !decides_role && old_mirror.as_ref().is_some_and(|old_mirror| old_mirror.is_unconfirmed);
+    let is_unconfirmed =
+        !decides_role && old_mirror.as_ref().is_some_and(|old_mirror| old_mirror.is_unconfirmed);
 
     let role = match (&request.change, old_mirror.map(|old_mirror| old_mirror.role)) {
         (Allow(_) | Add(_) | Demote, Some(Target(_))) => return Err(MirrorRefusal::IsTarget.into()),
@@ -52,8 +57,12 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
             Some(Target(target))
         }
         (&SetPace(pace), Some(Target(target))) => Some(Target(TargetRole { pace, ..target })),
-        (&Resync(source), Some(Target(target))) => Some(Target(resync(tx, TargetRole { source, ..target })?)),
-        (Promote { is_forced: true }, Some(Source(source))) => Some(Source(SourceRole { is_demoted: false, ..source })),
+        (&Resync(source), Some(Target(target))) => {
+            Some(Target(resync(tx, TargetRole { source, ..target })?))
+        }
+        (Promote { is_forced: true }, Some(Source(source))) => {
+            Some(Source(SourceRole { is_demoted: false, ..source }))
+        }
         (Promote { .. } | Remove, Some(Source(SourceRole { is_demoted: true, .. }))) => {
             return Err(MirrorRefusal::NeedsForce.into());
         }
@@ -75,7 +84,8 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
         }
     };
 
-    // Check the user last, so that a client can rule out all other errors before it creates the user.
+    // Check the user last, so that a client can rule out all other errors before it creates the
+    // user.
     if let Allow(user) | Add(NewTarget { user, .. }) = &request.change
         && !USERS.contains(&tx.state, user.clone())?
     {
@@ -88,7 +98,13 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
     if matches!(request.change, Add(NewTarget { needs_schedule: true, .. }))
         && ROOTS.referred(&tx.state, root)?.schedule.tiers().next().is_none()
     {
-        schedule::set(tx, &SetSnapshotSchedule { directory: FileTarget::Inode(root), schedule: NewTarget::SCHEDULE })?;
+        schedule::set(
+            tx,
+            &SetSnapshotSchedule {
+                directory: FileTarget::Inode(root),
+                schedule: NewTarget::SCHEDULE,
+            },
+        )?;
     }
 
     Ok(root::release_if_unused(tx, root)?)
@@ -97,7 +113,12 @@ pub fn change(tx: &mut Transaction<'_>, request: &ChangeMirror) -> Result<(), Me
 /// Allows a user to mirror a source, and drops allowed users that no longer exist.
 ///
 /// The user takes over the snapshots of former mirrors, so that its rounds delete them.
-fn allow(tx: &mut Transaction<'_>, root: InodeId, source: SourceRole, user: &str) -> Result<MirrorRole, MetadataError> {
+fn allow(
+    tx: &mut Transaction<'_>,
+    root: InodeId,
+    source: SourceRole,
+    user: &str,
+) -> Result<MirrorRole, MetadataError> {
     let mut users = BTreeSet::from([user.to_owned()]);
     for other_user in source.users {
         if USERS.contains(&tx.state, other_user.clone())? {
@@ -109,9 +130,14 @@ fn allow(tx: &mut Transaction<'_>, root: InodeId, source: SourceRole, user: &str
     }
 
     for info in catalog::all(&tx.state, &ROOTS.referred(&tx.state, root)?)? {
-        let is_orphaned = matches!(&info.author, SnapshotAuthor::Mirror(author) if !users.contains(author));
+        let is_orphaned =
+            matches!(&info.author, SnapshotAuthor::Mirror(author) if !users.contains(author));
         if is_orphaned && !info.is_held {
-            tx.put(SNAPSHOTS, info.number, &SnapshotInfo { author: SnapshotAuthor::Mirror(user.to_owned()), ..info });
+            tx.put(
+                SNAPSHOTS,
+                info.number,
+                &SnapshotInfo { author: SnapshotAuthor::Mirror(user.to_owned()), ..info },
+            );
         }
     }
 
@@ -122,25 +148,41 @@ fn allow(tx: &mut Transaction<'_>, root: InodeId, source: SourceRole, user: &str
 ///
 /// An open round turns into a restore, because it may have left a file half changed.
 fn resync(tx: &mut Transaction<'_>, target: TargetRole) -> Result<TargetRole, MetadataError> {
-    let Some(checkpoint) = target.checkpoint else { return Ok(TargetRole { round: None, ..target }) };
+    let Some(checkpoint) = target.checkpoint else {
+        return Ok(TargetRole { round: None, ..target });
+    };
     let info = SNAPSHOTS.referred(&tx.state, checkpoint.number)?;
     tx.put(SNAPSHOTS, info.number, &SnapshotInfo { is_held: true, ..info });
 
-    let round = target
-        .round
-        .as_ref()
-        .map(|open_round| MirrorRound { overdrawn: open_round.overdrawn.clone(), ..restoring(tx, checkpoint) });
-    Ok(TargetRole { checkpoint: Some(MirrorCheckpoint { is_common: false, ..checkpoint }), round, ..target })
+    let round = target.round.as_ref().map(|open_round| MirrorRound {
+        overdrawn: open_round.overdrawn.clone(),
+        ..restoring(tx, checkpoint)
+    });
+    Ok(TargetRole {
+        checkpoint: Some(MirrorCheckpoint { is_common: false, ..checkpoint }),
+        round,
+        ..target
+    })
 }
 
 /// Returns a round that restores a checkpoint. The round has no session yet.
-pub fn restoring(tx: &Transaction<'_>, MirrorCheckpoint { goal, began, .. }: MirrorCheckpoint) -> MirrorRound {
-    MirrorRound { goal, began, session: None, first_commit: tx.counters.next_commit, overdrawn: BTreeSet::new() }
+pub fn restoring(
+    tx: &Transaction<'_>,
+    MirrorCheckpoint { goal, began, .. }: MirrorCheckpoint,
+) -> MirrorRound {
+    MirrorRound {
+        goal,
+        began,
+        session: None,
+        first_commit: tx.counters.next_commit,
+        overdrawn: BTreeSet::new(),
+    }
 }
 
 /// Ends a root's role as a target, and keeps its checkpoint under another name.
 ///
-/// Also disables the mirror's user, whose key could otherwise change the directory once it is writable.
+/// Also disables the mirror's user, whose key could otherwise change the directory once it is
+/// writable.
 fn end_target_role(tx: &mut Transaction<'_>, target: &TargetRole) -> Result<(), MetadataError> {
     if target.checkpoint.is_some() {
         catalog::retire(tx, target.check_complete()?.number)?;
@@ -158,12 +200,16 @@ fn end_target_role(tx: &mut Transaction<'_>, target: &TargetRole) -> Result<(), 
 /// Prepares a root to become a mirror target without losing data.
 ///
 /// If the root shares a snapshot with the source, that snapshot becomes the checkpoint.
-fn add(tx: &mut Transaction<'_>, root: InodeId, request: &NewTarget) -> Result<TargetRole, MetadataError> {
+fn add(
+    tx: &mut Transaction<'_>,
+    root: InodeId,
+    request: &NewTarget,
+) -> Result<TargetRole, MetadataError> {
     if !root::below(tx, root)?.is_empty() {
         return Err(MirrorRefusal::NestedRoot.into());
     }
-    let has_versioning =
-        bucket::versioned_above(tx, root)?.is_some() || (root == InodeId::ROOT && tx.counters.versioned_buckets > 0);
+    let has_versioning = bucket::versioned_above(tx, root)?.is_some()
+        || (root == InodeId::ROOT && tx.counters.versioned_buckets > 0);
     if has_versioning {
         return Err(MirrorRefusal::Versioning.into());
     }
@@ -179,23 +225,32 @@ fn add(tx: &mut Transaction<'_>, root: InodeId, request: &NewTarget) -> Result<T
     mirror_snapshots.retain(|info| matches!(info.author, SnapshotAuthor::Mirror(_)));
     let mut common_snapshot = None;
     if let Some(id) = request.common {
-        let position =
-            mirror_snapshots.iter().rposition(|info| info.id == id).ok_or(SnapshotRefusal::NoSuchSnapshot)?;
+        let position = mirror_snapshots
+            .iter()
+            .rposition(|info| info.id == id)
+            .ok_or(SnapshotRefusal::NoSuchSnapshot)?;
         common_snapshot = Some(mirror_snapshots.remove(position));
     }
 
-    // The mirror will overwrite local changes. Save them in a held snapshot, or refuse if the request names none.
+    // The mirror will overwrite local changes. Save them in a held snapshot, or refuse if the
+    // request names none.
     let (has_changes, refusal) = match &common_snapshot {
-        Some(common_snapshot) => (common_snapshot.number < record.unchanged_since, MirrorRefusal::Diverged),
-        None => (inodes::referred_directory(&tx.state, root)?.1.entries > 0, MirrorRefusal::NotEmpty),
+        Some(common_snapshot) => {
+            (common_snapshot.number < record.unchanged_since, MirrorRefusal::Diverged)
+        }
+        None => {
+            (inodes::referred_directory(&tx.state, root)?.1.entries > 0, MirrorRefusal::NotEmpty)
+        }
     };
     if has_changes {
         let name = request.keep.clone().ok_or(refusal)?;
-        let backup = catalog::create(tx, &CreateSnapshot { directory: FileTarget::Inode(root), name })?;
+        let backup =
+            catalog::create(tx, &CreateSnapshot { directory: FileTarget::Inode(root), name })?;
         tx.put(SNAPSHOTS, backup.number, &SnapshotInfo { is_held: true, ..backup });
     }
 
-    // Delete the other mirror snapshots unless they are held, because no mirror would ever clean them up.
+    // Delete the other mirror snapshots unless they are held, because no mirror would ever clean
+    // them up.
     for info in mirror_snapshots.iter().filter(|info| !info.is_held) {
         catalog::delete(tx, info)?;
     }
@@ -227,9 +282,14 @@ fn add(tx: &mut Transaction<'_>, root: InodeId, request: &NewTarget) -> Result<T
 /// Stores a root's mirror role, and updates the mirror count.
 ///
 /// Roles must be added and removed only through this function.
-pub fn set(tx: &mut Transaction<'_>, root: InodeId, mirror: Option<Mirror>) -> Result<(), StateError> {
+pub fn set(
+    tx: &mut Transaction<'_>,
+    root: InodeId,
+    mirror: Option<Mirror>,
+) -> Result<(), StateError> {
     let record = ROOTS.referred(&tx.state, root)?;
-    *tx.counters.mirrors = *tx.counters.mirrors + u64::from(mirror.is_some()) - u64::from(record.mirror.is_some());
+    *tx.counters.mirrors =
+        *tx.counters.mirrors + u64::from(mirror.is_some()) - u64::from(record.mirror.is_some());
     tx.put(ROOTS, root, &RootRecord { mirror, ..record });
     Ok(())
 }

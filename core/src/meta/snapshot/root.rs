@@ -1,16 +1,20 @@
 //! Turns a directory into a snapshot root, and back into an ordinary directory.
 //!
-//! The root's mark prevents new hard links across its boundary. Existing hard links are checked once, before the first snapshot.
+//! The root's mark prevents new hard links across its boundary. Existing hard links are checked
+//! once, before the first snapshot.
 
 use crate::id::{CommitNumber, InodeId};
-use crate::limit::{SNAPSHOT_NESTING_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOT_ROOTS_MAX};
+use crate::limit::{
+    SNAPSHOT_NESTING_MAX, SNAPSHOT_ROOTS_MAX, SNAPSHOT_ROWS_PER_ENTRY_MAX, USER_SNAPSHOT_ROOTS_MAX,
+};
 use crate::meta::inode::{description, fence, inodes, mark, past, usage};
 use crate::meta::record::{Link, RootRecord};
 use crate::meta::state::{DELETED_SNAPSHOTS, ENTRIES, LINKS, ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::path;
 use crate::model::{
-    FileTarget, MirrorRefusal, PrepareSnapshots, RootReadiness, SNAPSHOTS_DIRECTORY, SnapshotRefusal, SnapshotSchedule,
+    FileTarget, MirrorRefusal, PrepareSnapshots, RootReadiness, SNAPSHOTS_DIRECTORY,
+    SnapshotRefusal, SnapshotSchedule,
 };
 use crate::name::{FileName, NameBytes};
 use crate::refusal::Refusal;
@@ -28,7 +32,10 @@ pub fn directory(view: &dyn StateReader, target: &FileTarget) -> Result<InodeId,
 }
 
 /// Makes a directory a root if necessary, and checks the next page of hard links.
-pub fn prepare(tx: &mut Transaction<'_>, request: &PrepareSnapshots) -> Result<RootReadiness, MetadataError> {
+pub fn prepare(
+    tx: &mut Transaction<'_>,
+    request: &PrepareSnapshots,
+) -> Result<RootReadiness, MetadataError> {
     let (root, mut record) = get_or_create(tx, &request.directory)?;
     let Some(first_file) = record.unchecked_from else { return Ok(RootReadiness::Ready) };
 
@@ -45,13 +52,23 @@ pub fn prepare(tx: &mut Transaction<'_>, request: &PrepareSnapshots) -> Result<R
 }
 
 /// Makes a directory a root if necessary. Fails if its hard links are not fully checked.
-pub fn ready(tx: &mut Transaction<'_>, target: &FileTarget) -> Result<(InodeId, RootRecord), MetadataError> {
+pub fn ready(
+    tx: &mut Transaction<'_>,
+    target: &FileTarget,
+) -> Result<(InodeId, RootRecord), MetadataError> {
     let (root, record) = get_or_create(tx, target)?;
-    if record.unchecked_from.is_some() { Err(SnapshotRefusal::LinksUnchecked.into()) } else { Ok((root, record)) }
+    if record.unchecked_from.is_some() {
+        Err(SnapshotRefusal::LinksUnchecked.into())
+    } else {
+        Ok((root, record))
+    }
 }
 
 /// Returns a directory's root record, and first makes the directory a root if it is not one.
-fn get_or_create(tx: &mut Transaction<'_>, target: &FileTarget) -> Result<(InodeId, RootRecord), MetadataError> {
+fn get_or_create(
+    tx: &mut Transaction<'_>,
+    target: &FileTarget,
+) -> Result<(InodeId, RootRecord), MetadataError> {
     let root = directory(&tx.state, target)?;
     if let Some(record) = tx.get(ROOTS, root)? {
         return Ok((root, record));
@@ -82,11 +99,14 @@ fn check_new_root(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataErr
     // Half of the cluster's roots are reserved for administrators.
     let is_user = !tx.request.is_privileged;
     let roots_max = if is_user { SNAPSHOT_ROOTS_MAX / 2 } else { SNAPSHOT_ROOTS_MAX };
-    if *tx.counters.snapshot_roots >= roots_max || (is_user && of_caller(tx)?.len() >= USER_SNAPSHOT_ROOTS_MAX) {
+    if *tx.counters.snapshot_roots >= roots_max
+        || (is_user && of_caller(tx)?.len() >= USER_SNAPSHOT_ROOTS_MAX)
+    {
         return Err(SnapshotRefusal::TooManyRoots.into());
     }
 
-    // Limit the nesting of roots above and below the directory. The last level is reserved for administrators.
+    // Limit the nesting of roots above and below the directory. The last level is reserved for
+    // administrators.
     let mut levels = past::find_roots(&tx.state, root)?.len();
     for inner_root in below(tx, root)? {
         levels = levels.max(past::find_roots(&tx.state, inner_root)?.len());
@@ -97,7 +117,10 @@ fn check_new_root(tx: &Transaction<'_>, root: InodeId) -> Result<(), MetadataErr
 
     // No file or directory may have the name under which the snapshots will appear.
     for is_directory in [false, true] {
-        if ENTRIES.contains(&tx.state, path::entry_key(root, SNAPSHOTS_DIRECTORY.as_bytes(), is_directory))? {
+        if ENTRIES.contains(
+            &tx.state,
+            path::entry_key(root, SNAPSHOTS_DIRECTORY.as_bytes(), is_directory),
+        )? {
             return Err(SnapshotRefusal::NameInUse.into());
         }
     }
@@ -114,8 +137,10 @@ pub fn below(tx: &Transaction<'_>, directory: InodeId) -> Result<Vec<InodeId>, M
 
     let mut inner_roots = Vec::new();
     for root in ROOTS.range(..).keys(&tx.state, usize::MAX)? {
-        let is_inside =
-            path::find_above(&tx.state, root, |ancestor, _| (ancestor == directory).then_some(root))?.is_some();
+        let is_inside = path::find_above(&tx.state, root, |ancestor, _| {
+            (ancestor == directory).then_some(root)
+        })?
+        .is_some();
         if is_inside && root != directory {
             inner_roots.push(root);
         }
@@ -144,15 +169,21 @@ struct LinkCheckPage {
 }
 
 /// Searches one page of hard links, starting at `first_file`, for links across the root's boundary.
-fn check_links(view: &dyn StateReader, root: InodeId, first_file: InodeId) -> Result<LinkCheckPage, StateError> {
-    let is_inside = |link: &Link| past::find_roots(view, link.directory).map(|roots| roots.contains(&root));
+fn check_links(
+    view: &dyn StateReader,
+    root: InodeId,
+    first_file: InodeId,
+) -> Result<LinkCheckPage, StateError> {
+    let is_inside =
+        |link: &Link| past::find_roots(view, link.directory).map(|roots| roots.contains(&root));
     let mut links = LINKS.range((first_file, InodeId(0), NameBytes::default())..).scan();
     let mut crossing_files = Vec::new();
     let mut previous_file = None;
     let mut link_count = 0;
 
     while let Some(((file, directory, component), ())) = links.next(view)? {
-        // End a page only between two files, because a file's links can move before the next page is checked.
+        // End a page only between two files, because a file's links can move before the next page
+        // is checked.
         let is_new_file = previous_file.replace(file) != Some(file);
         if is_new_file && link_count >= SNAPSHOT_ROWS_PER_ENTRY_MAX {
             return Ok(LinkCheckPage { crossing_files, next_file: Some(file) });
@@ -178,7 +209,11 @@ fn check_links(view: &dyn StateReader, root: InodeId, first_file: InodeId) -> Re
 }
 
 /// Returns true if a root has no snapshot, no schedule, no role and no past row.
-pub fn is_unused(view: &dyn StateReader, root: InodeId, record: &RootRecord) -> Result<bool, StateError> {
+pub fn is_unused(
+    view: &dyn StateReader,
+    root: InodeId,
+    record: &RootRecord,
+) -> Result<bool, StateError> {
     Ok(record.snapshots.is_empty()
         && record.mirror.is_none()
         && record.schedule == SnapshotSchedule::default()

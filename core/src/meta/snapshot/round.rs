@@ -1,6 +1,8 @@
-//! The commands that a mirror sends: taking a snapshot at the source, and running rounds at the target.
+//! The commands that a mirror sends: taking a snapshot at the source, and running rounds at the
+//! target.
 //!
-//! A target's only checkpoint is the snapshot that completed its last round. An open round must either be completed or be turned into a restore.
+//! A target's only checkpoint is the snapshot that completed its last round. An open round must
+//! either be completed or be turned into a restore.
 
 use super::schedule::{self, RunSchedule};
 use super::{catalog, deletion, role, root};
@@ -12,9 +14,9 @@ use crate::meta::state::{ENTRIES, ROOTS, SNAPSHOTS, Transaction};
 use crate::meta::table::MetadataError;
 use crate::meta::tree::path;
 use crate::model::{
-    AdvanceMirror, Digests, FileTarget, LATEST_SNAPSHOT, Mirror, MirrorCheckpoint, MirrorGoal, MirrorRefusal,
-    MirrorRole, MirrorRound, MirrorVerdict, RoundStep, SetMirroredFacts, SnapshotAuthor, SnapshotInfo,
-    TakeMirrorSnapshot, TargetRole,
+    AdvanceMirror, Digests, FileTarget, LATEST_SNAPSHOT, Mirror, MirrorCheckpoint, MirrorGoal,
+    MirrorRefusal, MirrorRole, MirrorRound, MirrorVerdict, RoundStep, SetMirroredFacts,
+    SnapshotAuthor, SnapshotInfo, TakeMirrorSnapshot, TargetRole,
 };
 use crate::refusal::Refusal;
 use std::collections::BTreeSet;
@@ -23,10 +25,14 @@ use std::collections::BTreeSet;
 const CHECKSUM_BYTES_MAX: usize = 32;
 
 /// Takes a snapshot of a mirror's source, and returns it as the goal for a round.
-pub fn take_snapshot(tx: &mut Transaction<'_>, request: &TakeMirrorSnapshot) -> Result<MirrorGoal, MetadataError> {
+pub fn take_snapshot(
+    tx: &mut Transaction<'_>,
+    request: &TakeMirrorSnapshot,
+) -> Result<MirrorGoal, MetadataError> {
     let root = root::directory(&tx.state, &request.directory)?;
     let mut record = tx.get(ROOTS, root)?.unwrap_or_default();
-    let Some(Mirror { role: MirrorRole::Source(source), is_unconfirmed }) = record.mirror.clone() else {
+    let Some(Mirror { role: MirrorRole::Source(source), is_unconfirmed }) = record.mirror.clone()
+    else {
         return Err(MirrorRefusal::NotSource.into());
     };
     if !source.users.contains(&tx.request.user) {
@@ -37,7 +43,8 @@ pub fn take_snapshot(tx: &mut Transaction<'_>, request: &TakeMirrorSnapshot) -> 
     }
 
     let author = SnapshotAuthor::Mirror(tx.request.user.clone());
-    let own_count = catalog::all(&tx.state, &record)?.iter().filter(|info| info.author == author).count();
+    let own_count =
+        catalog::all(&tx.state, &record)?.iter().filter(|info| info.author == author).count();
     if own_count >= MIRROR_SNAPSHOTS_MAX {
         return Err(MirrorRefusal::TooManySnapshots.into());
     }
@@ -76,7 +83,8 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
     let base = target.base();
     let time = tx.counters.time;
     let first_commit = tx.counters.next_commit;
-    let new_round = |goal| MirrorRound { goal, began: time, session, first_commit, overdrawn: BTreeSet::new() };
+    let new_round =
+        |goal| MirrorRound { goal, began: time, session, first_commit, overdrawn: BTreeSet::new() };
     let is_restoring = target.is_restoring();
 
     target.round = match (request.step, target.round.take(), target.checkpoint) {
@@ -85,7 +93,9 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
         }
         (RoundStep::Begin { goal, .. }, None, _) => Some(new_round(goal)),
         // Resume the open round in the caller's session.
-        (RoundStep::Begin { goal, .. }, Some(round), _) if round.goal.id == goal.id && !is_restoring => {
+        (RoundStep::Begin { goal, .. }, Some(round), _)
+            if round.goal.id == goal.id && !is_restoring =>
+        {
             Some(MirrorRound { session, ..round })
         }
         // A round without a base compares everything, so it can switch to a new goal.
@@ -103,21 +113,24 @@ pub fn advance(tx: &mut Transaction<'_>, request: &AdvanceMirror) -> Result<(), 
             open_round
         }
         (RoundStep::Complete, Some(round), _) if round.session == session => {
-            // A restore neither makes the checkpoint common again after a resync, nor clears the verdict of a verification.
+            // A restore neither makes the checkpoint common again after a resync, nor clears the
+            // verdict of a verification.
             let is_common = base.is_some() || !is_restoring;
             if base.is_none() && is_common {
                 target.verified = None;
             }
 
             let number = complete(tx, root, &target, &round)?;
-            target.checkpoint = Some(MirrorCheckpoint { goal: round.goal, began: round.began, number, is_common });
+            target.checkpoint =
+                Some(MirrorCheckpoint { goal: round.goal, began: round.began, number, is_common });
             None
         }
         (RoundStep::Complete, ..) => return Err(MirrorRefusal::Superseded.into()),
     };
     role::set(tx, root, Some(Mirror { role: MirrorRole::Target(target), is_unconfirmed }))?;
 
-    // Run the schedule now: it takes no snapshot during a round, and rounds can follow each other without a pause.
+    // Run the schedule now: it takes no snapshot during a round, and rounds can follow each other
+    // without a pause.
     schedule::run(tx, &RunSchedule { root })
 }
 
@@ -135,8 +148,10 @@ fn complete(
         return Err(MirrorRefusal::RoundOpen.into());
     }
 
-    // Check the quotas, except when an administrator restores the checkpoint: a lowered quota must not prevent a promotion.
-    let is_admin_restore = tx.request.is_privileged && target.checkpoint.is_some_and(|old| old.goal.id == goal.id);
+    // Check the quotas, except when an administrator restores the checkpoint: a lowered quota must
+    // not prevent a promotion.
+    let is_admin_restore =
+        tx.request.is_privileged && target.checkpoint.is_some_and(|old| old.goal.id == goal.id);
     if !is_admin_restore {
         for directory in overdrawn {
             quota::check_within(&tx.state, *directory)?;
@@ -165,18 +180,28 @@ fn complete(
 /// Sets an inode's attributes to exactly those that it has at the source.
 ///
 /// Nothing is inherited, and an access list does not change the mode.
-pub fn set_facts(tx: &mut Transaction<'_>, request: &SetMirroredFacts) -> Result<(), MetadataError> {
-    let (id, _, mut record) = path::resolve(&tx.state, Some(tx.counters.time), &FileTarget::Inode(request.inode))?;
-    let directory =
-        if record.directory().is_some() { Some(id) } else { record.first_link().map(|link| link.directory) };
+pub fn set_facts(
+    tx: &mut Transaction<'_>,
+    request: &SetMirroredFacts,
+) -> Result<(), MetadataError> {
+    let (id, _, mut record) =
+        path::resolve(&tx.state, Some(tx.counters.time), &FileTarget::Inode(request.inode))?;
+    let directory = if record.directory().is_some() {
+        Some(id)
+    } else {
+        record.first_link().map(|link| link.directory)
+    };
     let Some(directory) = directory else { return Err(MirrorRefusal::Superseded.into()) };
     if !fence::is_round_in(tx, directory, directory)? {
         return Err(MirrorRefusal::Superseded.into());
     }
 
-    let is_valid =
-        |digests: &Digests| digests.checksum.as_ref().is_none_or(|checksum| checksum.value.len() <= CHECKSUM_BYTES_MAX);
-    if request.attributes.file_type != record.attributes.file_type || !request.digests.iter().all(is_valid) {
+    let is_valid = |digests: &Digests| {
+        digests.checksum.as_ref().is_none_or(|checksum| checksum.value.len() <= CHECKSUM_BYTES_MAX)
+    };
+    if request.attributes.file_type != record.attributes.file_type
+        || !request.digests.iter().all(is_valid)
+    {
         return Err(Refusal::Malformed.into());
     }
     facts::check_size(tx, &request.extended)?;
@@ -189,7 +214,10 @@ pub fn set_facts(tx: &mut Transaction<'_>, request: &SetMirroredFacts) -> Result
         }
         (InodeBody::File(..), None) => {}
         (InodeBody::Directory(state), _) => {
-            state.is_kept = request.is_kept || state.entries == 0 || state.marks.any() || state.redundancy.is_some();
+            state.is_kept = request.is_kept
+                || state.entries == 0
+                || state.marks.any()
+                || state.redundancy.is_some();
         }
     }
 

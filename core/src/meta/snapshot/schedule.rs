@@ -1,6 +1,8 @@
 //! Takes and deletes scheduled snapshots.
 //!
-//! A snapshot is due in each new period of the shortest tier, by the leader's clock. Half a period must also have passed in cluster time, so a clock that jumps back and forth cannot push out older snapshots.
+//! A snapshot is due in each new period of the shortest tier, by the leader's clock. Half a period
+//! must also have passed in cluster time, so a clock that jumps back and forth cannot push out
+//! older snapshots.
 
 use super::{catalog, root};
 use crate::id::InodeId;
@@ -9,7 +11,9 @@ use crate::meta::cluster::query;
 use crate::meta::record::RootRecord;
 use crate::meta::state::{ROOTS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{SetSnapshotSchedule, SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal};
+use crate::model::{
+    SetSnapshotSchedule, SnapshotAuthor, SnapshotEvent, SnapshotInfo, SnapshotRefusal,
+};
 use crate::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -47,7 +51,10 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetSnapshotSchedule) -> Result<()
 }
 
 /// Executes [`RunSchedule`], and releases the root if it has been unused for too long.
-pub fn run(tx: &mut Transaction<'_>, &RunSchedule { root }: &RunSchedule) -> Result<(), MetadataError> {
+pub fn run(
+    tx: &mut Transaction<'_>,
+    &RunSchedule { root }: &RunSchedule,
+) -> Result<(), MetadataError> {
     let Some(mut record) = tx.get(ROOTS, root)? else { return Ok(()) };
     let now = tx.counters.time;
     let wall_time = tx.request.received;
@@ -61,7 +68,13 @@ pub fn run(tx: &mut Transaction<'_>, &RunSchedule { root }: &RunSchedule) -> Res
 
         record.scheduled_at = Some(wall_time);
         record.since = now;
-        catalog::take(tx, root, &mut record, SnapshotInfo::name_at(name_time), SnapshotAuthor::Schedule)?;
+        catalog::take(
+            tx,
+            root,
+            &mut record,
+            SnapshotInfo::name_at(name_time),
+            SnapshotAuthor::Schedule,
+        )?;
     }
 
     for info in expired(&tx.state, &record)? {
@@ -87,7 +100,8 @@ pub fn due_schedules(
     let mut commands = Vec::new();
 
     while let Some((root, record)) = roots.next(view)? {
-        let is_abandoned = now.since(record.since) >= UNUSED_ROOT_KEPT && root::is_unused(view, root, &record)?;
+        let is_abandoned =
+            now.since(record.since) >= UNUSED_ROOT_KEPT && root::is_unused(view, root, &record)?;
         if is_abandoned || is_due(&record, now, wall_time) || !expired(view, &record)?.is_empty() {
             commands.push(RunSchedule { root });
         }
@@ -105,7 +119,8 @@ pub fn late_schedules(view: &dyn StateReader) -> Result<u64, StateError> {
     let mut late_count = 0;
 
     while let Some((_, record)) = roots.next(view)? {
-        // Skip a mirror target during a round: it takes no snapshots then, and its lag is reported separately.
+        // Skip a mirror target during a round: it takes no snapshots then, and its lag is reported
+        // separately.
         let is_complete = record.target().is_none_or(|target| target.check_complete().is_ok());
         if is_complete
             && let Some((shortest_tier, _)) = record.schedule.tiers().next()
@@ -126,15 +141,25 @@ fn is_due(record: &RootRecord, now: ClusterTime, wall_time: WallTime) -> bool {
             && now.since(record.since) >= shortest_tier.length() / 2
     };
     let is_complete = record.target().is_none_or(|target| target.check_complete().is_ok());
-    is_complete && record.snapshots.len() < SNAPSHOTS_MAX && record.scheduled_at.is_none_or(is_new_period)
+    is_complete
+        && record.snapshots.len() < SNAPSHOTS_MAX
+        && record.scheduled_at.is_none_or(is_new_period)
 }
 
 /// Returns the scheduled snapshots that the schedule no longer keeps, except held ones.
 fn expired(view: &dyn StateReader, record: &RootRecord) -> Result<Vec<SnapshotInfo>, StateError> {
-    let mut snapshots = if record.schedule.tiers().next().is_some() { catalog::all(view, record)? } else { Vec::new() };
+    let mut snapshots = if record.schedule.tiers().next().is_some() {
+        catalog::all(view, record)?
+    } else {
+        Vec::new()
+    };
     snapshots.retain(|info| info.author == SnapshotAuthor::Schedule);
 
     let times: Vec<_> = snapshots.iter().map(|info| info.time).collect();
     let expired_indexes = record.schedule.expired(&times);
-    Ok(expired_indexes.into_iter().map(|index| snapshots[index].clone()).filter(|info| !info.is_held).collect())
+    Ok(expired_indexes
+        .into_iter()
+        .map(|index| snapshots[index].clone())
+        .filter(|info| !info.is_held)
+        .collect())
 }

@@ -1,22 +1,29 @@
 //! All tables of the metadata state, and the versions of their records.
 //!
-//! Each line of the list gives a table's number, name and type, and the [`StateRecord`] variant for its rows. The number of a released table never changes. A new table goes under the heading of its [`FormatLevel`]. The Raft engine uses the numbers from [`ENGINE_TABLES`] upwards.
+//! Each line of the list gives a table's number, name and type, and the [`StateRecord`] variant for
+//! its rows. The number of a released table never changes. A new table goes under the heading of
+//! its [`FormatLevel`]. The Raft engine uses the numbers from [`ENGINE_TABLES`] upwards.
 
 use crate::format::FormatLevel;
-use crate::id::{BlobNumber, CommitNumber, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce};
+use crate::id::{
+    BlobNumber, CommitNumber, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce,
+};
 use crate::meta::record::{
-    AccessKeyRecord, AccountRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord, ClusterRecord,
-    Counters, DirectoryGrants, EntryTarget, ExcusedMembers, ExtentRecord, FileClaims, FormerName, FreedBlob,
-    GroupRecord, HostRecord, IndexProgress, IndexedGrant, InodeRecord, InodeReservation, IssuerRecord, KeptAs,
-    KeptVersion, MultipartRecord, NodeRecord, OldVersion, OriginRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners,
-    RequestRecord, Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage,
+    AccessKeyRecord, AccountRecord, BlobRecord, BlobShare, ChangeId, ChangeRecord, ChargeRecord,
+    ClusterRecord, Counters, DirectoryGrants, EntryTarget, ExcusedMembers, ExtentRecord,
+    FileClaims, FormerName, FreedBlob, GroupRecord, HostRecord, IndexProgress, IndexedGrant,
+    InodeRecord, InodeReservation, IssuerRecord, KeptAs, KeptVersion, MultipartRecord, NodeRecord,
+    OldVersion, OriginRecord, ReceiptRecord, RecoveryRecord, ReplacedSigners, RequestRecord,
+    Resource, SecretRecord, SessionRecord, SettingsRecord, TrashKey, TrashRecord, TreeUsage,
     UploadRecord, UserRecord,
 };
-use crate::meta::record::{ExpiredLocks, ExpiredSession, OldClients, PastKey, PastNumbers, PastRow, RootRecord};
+use crate::meta::record::{
+    ExpiredLocks, ExpiredSession, OldClients, PastKey, PastNumbers, PastRow, RootRecord,
+};
 use crate::meta::table::{DamagedRecord, Queue, QueueBounds, Record, Table};
 use crate::model::{
-    BucketInfo, BucketName, CredentialId, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo, Principal, Quota,
-    Revoked, Rights,
+    BucketInfo, BucketName, CredentialId, Event, InvitationInfo, KeyHolder, MultipartId, PartInfo,
+    Principal, Quota, Revoked, Rights,
 };
 use crate::model::{HostDescription, SnapshotInfo};
 use crate::name::NameBytes;
@@ -49,7 +56,8 @@ macro_rules! tables {
 
         /// Decodes one row. Returns `None` for a key of the Raft engine.
         ///
-        /// It reads no other rows, so that a checking tool does not depend on the code that it checks.
+        /// It reads no other rows, so that a checking tool does not depend on the code that it
+        /// checks.
         ///
         /// # Errors
         /// The row is damaged, or belongs to no table.
@@ -99,7 +107,8 @@ tables! {
 
     /// The names in each directory.
     ///
-    /// A subdirectory's name ends with a slash, so that a depth-first walk finds files in the bytewise order of their full paths: `a!`, then `a/b`, then `a0`.
+    /// A subdirectory's name ends with a slash, so that a depth-first walk finds files in the
+    /// bytewise order of their full paths: `a!`, then `a/b`, then `a0`.
     0x10 ENTRIES: Table<(InodeId, NameBytes), EntryTarget> => Entry;
     /// The files and directories.
     0x11 INODES: Table<InodeId, InodeRecord> => Inode;
@@ -107,7 +116,8 @@ tables! {
     0x12 LINKS: Table<(InodeId, InodeId, NameBytes), ()> => Link;
     /// The ids that clients can give to new files, by user and by the first id of each range.
     0x13 INODE_RESERVATIONS: Table<(String, InodeId), InodeReservation> => InodeReservation;
-    /// The extents of a version, by the commit that created it, and by the offset at which they end.
+    /// The extents of a version, by the commit that created it, and by the offset at which they
+    /// end.
     0x14 EXTENTS: Table<(CommitNumber, u64), ExtentRecord> => Extent;
     /// The replaced versions of files, by file and by the commit that created them.
     0x15 OLD_VERSIONS: Table<(InodeId, CommitNumber), OldVersion> => OldVersion;
@@ -115,20 +125,23 @@ tables! {
     0x16 OLD_REVISIONS: Table<(InodeId, CommitNumber, Reverse<CommitNumber>), ()> => OldRevision;
     /// Removed names and old versions, in the order in which they expire.
     0x17 TRASH: Table<TrashKey, TrashRecord> => Trash;
-    /// The trash items that users can restore, by name and then newest first. The value is the removal time.
+    /// The trash items that users can restore, by name and then newest first. The value is the
+    /// removal time.
     0x18 REMOVED: Table<(NameBytes, Reverse<u64>), ClusterTime> => Removed;
     /// The number of extents that end in each range of a version, unless it is zero.
     0x1C RANGES: Table<(CommitNumber, u64), u64> => Range;
     /// The blobs that a version with extents uses.
     0x1D SHARES: Table<(CommitNumber, BlobNumber), BlobShare> => Share;
-    /// The recent in-place changes. A revision's first row is the change that replaced it, and any further rows are merges.
+    /// The recent in-place changes. A revision's first row is the change that replaced it, and any
+    /// further rows are merges.
     0x1E CHANGES: Table<ChangeId, ChangeRecord> => Change;
     /// The extents that `CHANGES` displaced, by version, range, commit and offset.
     0x1F DISPLACED: Table<(CommitNumber, u64, CommitNumber, u64), ExtentRecord> => Displaced;
 
     /// The blobs, one for each upload.
     0x20 BLOBS: Table<BlobNumber, BlobRecord> => Blob;
-    /// The versions that use a blob, except its `first_user`. The newest file sorts first, because it most likely has a name.
+    /// The versions that use a blob, except its `first_user`. The newest file sorts first, because
+    /// it most likely has a name.
     0x21 USES: Table<(BlobNumber, Reverse<InodeId>, Reverse<CommitNumber>), ()> => Use;
     /// The open uploads, by their random ids.
     0x22 UPLOADS: Table<UploadNonce, UploadRecord> => Upload;
@@ -154,7 +167,8 @@ tables! {
     0x41 CLAIMS: Table<InodeId, FileClaims> => Claims;
     /// The files that each session claims.
     0x42 CLAIMED_BY: Table<(SessionId, InodeId), ()> => ClaimedBy;
-    /// The claims that sessions lost because their users lost the rights. A row stays until the session releases the file.
+    /// The claims that sessions lost because their users lost the rights. A row stays until the
+    /// session releases the file.
     0x43 LOST_CLAIMS: Table<(SessionId, InodeId), ()> => LostClaim;
 
     /// The usage totals of each non-empty directory's tree.
@@ -191,7 +205,8 @@ tables! {
     0x71 OWNED_BUCKETS: Table<(String, String), InodeId> => OwnedBucket;
     /// The settings of the buckets that have any.
     0x72 BUCKET_SETTINGS: Table<InodeId, SettingsRecord> => BucketSettings;
-    /// The older versions and the delete markers: by bucket, key, and the commit that created them, latest first.
+    /// The older versions and the delete markers: by bucket, key, and the commit that created them,
+    /// latest first.
     0x73 KEPT_VERSIONS: Table<(InodeId, NameBytes, Reverse<CommitNumber>), KeptVersion> => KeptVersion;
     /// The row in `KEPT_VERSIONS` that is each key's null version.
     0x74 NULL_VERSIONS: Table<(InodeId, NameBytes), CommitNumber> => NullVersion;
@@ -216,11 +231,13 @@ tables! {
     [SECOND]
     /// The object that each older version and each part belongs to.
     0x79 KEPT_AS: Table<InodeId, KeptAs> => KeptAs;
-    /// The progress of adding the versions and parts from level 1 to `KEPT_AS`. The row is deleted when that is complete.
+    /// The progress of adding the versions and parts from level 1 to `KEPT_AS`. The row is deleted
+    /// when that is complete.
     0x7A UNINDEXED: Table<(), IndexProgress> => Unindexed;
     /// The versions that an administrator abandoned, by the commit that created them.
     0x7B GIVEN_UP: Table<CommitNumber, ()> => GivenUp;
-    /// The removed or renamed top-level names that are valid bucket names. They may be in use again.
+    /// The removed or renamed top-level names that are valid bucket names. They may be in use
+    /// again.
     0x7C FORMER_NAMES: Table<String, FormerName> => FormerName;
     /// Each owner's most recently removed buckets, in a ring buffer.
     0x7D FORMER_BUCKETS: Table<(String, u64), BucketName> => FormerBucket;
@@ -232,7 +249,8 @@ tables! {
     0x85 MADE_ON: Table<(String, KeyId), ()> => MadeOn;
     /// The keys that the cluster accepts, and whose certificates it does not renew.
     0x86 USED_KEYS: Table<KeyId, KeyHolder> => UsedKey;
-    /// The keys that are unknown after a recovery, and wait for an administrator to admit or revoke them.
+    /// The keys that are unknown after a recovery, and wait for an administrator to admit or revoke
+    /// them.
     0x87 WAITING_KEYS: Table<KeyId, KeyHolder> => WaitingKey;
     /// The latest recovery, and the revocation lists that it waits for.
     0x88 RECOVERY: Table<(), RecoveryRecord> => Recovery;
@@ -246,7 +264,8 @@ tables! {
     0x56 ACCOUNTS: Table<InodeId, AccountRecord> => Account;
     /// An index of `ACCOUNTS`, by user.
     0x57 ACCOUNT_DIRECTORIES: Table<(String, InodeId), ()> => AccountDirectory;
-    /// The maximum retention in days, for each bucket in which an ordinary user enabled object lock.
+    /// The maximum retention in days, for each bucket in which an ordinary user enabled object
+    /// lock.
     0x7F LOCK_LIMITS: Table<InodeId, u64> => LockLimit;
     /// The sessions that have expired with locks, and can be resumed.
     0x44 EXPIRED_SESSIONS: Table<SessionId, ExpiredSession> => ExpiredSession;
@@ -268,11 +287,13 @@ tables! {
     0x95 PAST_BY: Table<(InodeId, CommitNumber, PastKey), ()> => PastBy;
     /// The past rows that refer to each blob, by blob, root, file and snapshot.
     0x96 PAST_USES: Table<(BlobNumber, InodeId, InodeId, CommitNumber), ()> => PastUse;
-    /// The size of the blobs that each root's snapshots retain and no live version uses, in bytes. Zero is not stored.
+    /// The size of the blobs that each root's snapshots retain and no live version uses, in bytes.
+    /// Zero is not stored.
     0x97 PAST_BYTES: Table<InodeId, u64> => PastBytes;
     /// The versions in each root's snapshots that an administrator abandoned.
     0x98 PAST_GIVEN_UP: Table<(InodeId, CommitNumber), ()> => PastGivenUp;
-    /// The snapshots at which a key has past rows in a root. This index turns scans of `PAST` into point lookups.
+    /// The snapshots at which a key has past rows in a root. This index turns scans of `PAST` into
+    /// point lookups.
     0x99 PAST_NUMBERS: Table<(PastKey, InodeId), PastNumbers> => PastNumbers;
 }
 

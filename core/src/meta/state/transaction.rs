@@ -4,7 +4,9 @@ use super::{CLUSTER, COUNTERS, NODES, UsageChanges};
 use crate::format::Behaviour;
 use crate::id::{BlobNumber, CommitNumber, Incarnation, InodeId, NodeId, OperationId, SessionId};
 use crate::meta::record::{ClusterRecord, Counters, NodeRecord};
-use crate::meta::table::{Changes, Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table};
+use crate::meta::table::{
+    Changes, Key, MetadataError, Record, StateError, StateOverlay, StateReader, Table,
+};
 use crate::model::CredentialId;
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, FileTime, WallTime};
@@ -85,7 +87,11 @@ impl<'v> Transaction<'v> {
     }
 
     /// Returns the record with this key, if there is one.
-    pub fn get<K: Key, V: Record>(&self, table: Table<K, V>, key: K) -> Result<Option<V>, MetadataError> {
+    pub fn get<K: Key, V: Record>(
+        &self,
+        table: Table<K, V>,
+        key: K,
+    ) -> Result<Option<V>, MetadataError> {
         Ok(table.get(&self.state, key)?)
     }
 
@@ -108,7 +114,11 @@ impl<'v> Transaction<'v> {
     }
 
     /// Returns the record of a reporting node. Fails if `incarnation` is not the node's latest.
-    pub fn reporter(&self, node: NodeId, incarnation: Incarnation) -> Result<NodeRecord, MetadataError> {
+    pub fn reporter(
+        &self,
+        node: NodeId,
+        incarnation: Incarnation,
+    ) -> Result<NodeRecord, MetadataError> {
         match self.node(node)? {
             Some(record) if record.incarnation == incarnation => Ok(record),
             _ => Err(Refusal::StaleIncarnation.into()),

@@ -23,9 +23,11 @@ pub enum QuotaAllowance {
     /// Up to the limits.
     #[default]
     Limit,
-    /// Up to the limits plus the credit. An object's parts coexist with the file that they will replace.
+    /// Up to the limits plus the credit. An object's parts coexist with the file that they will
+    /// replace.
     Credited,
-    /// Up to twice the byte limit. A merge stores bytes a second time until their old blobs are unused.
+    /// Up to twice the byte limit. A merge stores bytes a second time until their old blobs are
+    /// unused.
     Double,
     /// No limit. Used for deletions, and for recording changes that have already happened.
     Unlimited,

@@ -25,10 +25,12 @@ pub enum StateError {
     Store(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// Error: a record of the metadata state cannot be decoded, or contradicts its key or other records.
+/// Error: a record of the metadata state cannot be decoded, or contradicts its key or other
+/// records.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the record at key {key:02x?} in the table {table} of the metadata state is damaged or was written by a newer build"
+    "the record at key {key:02x?} in the table {table} of the metadata state is damaged or was \
+     written by a newer build"
 )]
 pub struct DamagedRecord {
     /// The name of the table.

@@ -1,7 +1,8 @@
 //! The encoding of table keys. Encoded keys sort in the same order as the values that they encode.
 
 use crate::id::{
-    BlobNumber, CommitNumber, GroupIndex, History, InodeId, KeyId, NodeId, RequestId, SessionId, UploadNonce,
+    BlobNumber, CommitNumber, GroupIndex, History, InodeId, KeyId, NodeId, RequestId, SessionId,
+    UploadNonce,
 };
 use crate::model::{MultipartId, Principal, Revoked, Rights};
 use crate::name::NameBytes;
@@ -20,10 +21,12 @@ pub trait Key: Sized {
     fn read(key: &mut &[u8]) -> Option<Self>;
 }
 
-/// The highest number that is encoded as a single byte. Higher first bytes state how many bytes follow.
+/// The highest number that is encoded as a single byte. Higher first bytes state how many bytes
+/// follow.
 const SINGLE_BYTE_MAX: u8 = u8::MAX - size_of::<u64>() as u8;
 
-/// A small number is one byte. A larger one is a length byte, followed by big-endian bytes without leading zeros.
+/// A small number is one byte. A larger one is a length byte, followed by big-endian bytes without
+/// leading zeros.
 impl Key for u64 {
     fn write(&self, key: &mut Vec<u8>) {
         match u8::try_from(*self) {
@@ -95,8 +98,14 @@ impl Key for Revoked {
             3 => Some(Revoked::IssuersBefore(History(u64::read(key)?))),
             4 => Some(Revoked::AccessKey(String::read(key)?.try_into().ok()?, u64::read(key)?)),
             5 => {
-                let (directory, principal, rights, time) = <(InodeId, Principal, u64, ClusterTime)>::read(key)?;
-                Some(Revoked::Rights { directory, principal, rights: Rights(rights.try_into().ok()?), time })
+                let (directory, principal, rights, time) =
+                    <(InodeId, Principal, u64, ClusterTime)>::read(key)?;
+                Some(Revoked::Rights {
+                    directory,
+                    principal,
+                    rights: Rights(rights.try_into().ok()?),
+                    time,
+                })
             }
             _ => None,
         }
@@ -127,7 +136,14 @@ macro_rules! ids {
     };
 }
 
-ids!(BlobNumber(u64), InodeId(u64), NodeId(u64), LeadershipId(u64), ClusterTime(u64), GroupIndex(u32));
+ids!(
+    BlobNumber(u64),
+    InodeId(u64),
+    NodeId(u64),
+    LeadershipId(u64),
+    ClusterTime(u64),
+    GroupIndex(u32)
+);
 ids!(CommitNumber(u64), MultipartId(u64), RequestId(u128), SessionId(u64), UploadNonce(u128));
 
 stored_as! {

@@ -17,9 +17,14 @@ pub struct PageBudget {
 }
 
 impl PageBudget {
-    /// Creates the budget of a page with at most `limit` entries. A limit above [`LIST_PAGE_MAX`] is reduced.
+    /// Creates the budget of a page with at most `limit` entries. A limit above [`LIST_PAGE_MAX`]
+    /// is reduced.
     pub fn new(limit: u32) -> PageBudget {
-        PageBudget { entries: (limit as usize).min(LIST_PAGE_MAX), bytes: LIST_PAGE_BYTES_MAX, is_untouched: true }
+        PageBudget {
+            entries: (limit as usize).min(LIST_PAGE_MAX),
+            bytes: LIST_PAGE_BYTES_MAX,
+            is_untouched: true,
+        }
     }
 
     /// Reserves space for an entry with a name of `name_bytes`. Returns false if the page is full.

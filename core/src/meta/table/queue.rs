@@ -59,7 +59,12 @@ impl<V: Record> Queue<V> {
     }
 
     /// Returns the first `limit` rows with numbers in a range.
-    pub fn rows(self, view: &dyn StateReader, numbers: Range<u64>, limit: usize) -> Result<Vec<(u64, V)>, StateError> {
+    pub fn rows(
+        self,
+        view: &dyn StateReader,
+        numbers: Range<u64>,
+        limit: usize,
+    ) -> Result<Vec<(u64, V)>, StateError> {
         let QueueBounds { first, next } = self.bounds(view)?;
         let numbers = numbers.start.max(first)..numbers.end.min(next);
         if numbers.is_empty() { Ok(Vec::new()) } else { self.rows.range(numbers).rows(view, limit) }
@@ -73,7 +78,12 @@ impl<V: Record> Queue<V> {
     /// Appends a row, and drops the oldest one if the queue then has more than `rows_max`.
     ///
     /// The queue must have no gaps.
-    pub fn push_within(self, state: &mut StateOverlay<'_>, record: &V, rows_max: u64) -> Result<(), StateError> {
+    pub fn push_within(
+        self,
+        state: &mut StateOverlay<'_>,
+        record: &V,
+        rows_max: u64,
+    ) -> Result<(), StateError> {
         let mut bounds = self.bounds(state)?;
         self.rows.put(state, bounds.next, record);
         bounds.next += 1;
@@ -103,7 +113,11 @@ impl<V: Record> Queue<V> {
     /// Skips numbers, so that the next row's number is at least `next`.
     pub fn skip_to(self, state: &mut StateOverlay<'_>, next: u64) -> Result<(), StateError> {
         let bounds = self.bounds(state)?;
-        self.bounds.put(state, self.number().into(), &QueueBounds { next: bounds.next.max(next), ..bounds });
+        self.bounds.put(
+            state,
+            self.number().into(),
+            &QueueBounds { next: bounds.next.max(next), ..bounds },
+        );
         Ok(())
     }
 

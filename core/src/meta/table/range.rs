@@ -5,7 +5,8 @@ use super::view::{Pairs, StateReader};
 use super::{Key, Record, Table};
 use std::ops::{Bound, RangeBounds};
 
-/// Number of rows that a scan reads in its first batch. The batches double in size up to [`BATCH_MAX`].
+/// Number of rows that a scan reads in its first batch. The batches double in size up to
+/// [`BATCH_MAX`].
 const BATCH_FIRST: usize = 8;
 const BATCH_MAX: usize = 128;
 
@@ -33,7 +34,8 @@ impl<K: Key, V: Record> KeyRange<K, V> {
     ///
     /// A cursor can only narrow the range: one that lies before the start is ignored.
     pub fn after(mut self, cursor: Option<&[u8]>) -> Self {
-        if let (Some(cursor), Bound::Included(start) | Bound::Excluded(start)) = (cursor, &self.start)
+        if let (Some(cursor), Bound::Included(start) | Bound::Excluded(start)) =
+            (cursor, &self.start)
             && *cursor >= start[..]
         {
             self.start = Bound::Excluded(cursor.to_vec());
@@ -49,7 +51,10 @@ impl<K: Key, V: Record> KeyRange<K, V> {
 
     /// Returns the first `limit` rows.
     pub fn rows(&self, view: &dyn StateReader, limit: usize) -> Result<Vec<(K, V)>, StateError> {
-        self.pairs(view, limit)?.iter().map(|(key, value)| Ok(self.table.decode(key, value)?)).collect()
+        self.pairs(view, limit)?
+            .iter()
+            .map(|(key, value)| Ok(self.table.decode(key, value)?))
+            .collect()
     }
 
     /// Returns the first `limit` keys.
@@ -63,7 +68,11 @@ impl<K: Key, V: Record> KeyRange<K, V> {
     }
 
     fn pairs(&self, view: &dyn StateReader, limit: usize) -> Result<Pairs, StateError> {
-        view.scan(self.start.as_ref().map(Vec::as_slice), self.end.as_ref().map(Vec::as_slice), limit)
+        view.scan(
+            self.start.as_ref().map(Vec::as_slice),
+            self.end.as_ref().map(Vec::as_slice),
+            limit,
+        )
     }
 }
 

@@ -140,6 +140,9 @@ fn a_queue_keeps_its_newest_rows_and_never_reads_removed_ones() {
     });
 
     memory.touched.set(0);
-    assert_eq!(QUEUE.rows(&memory, 0..u64::MAX, 10).unwrap(), [98, 99, 500].map(|number| (number, Number(number))));
+    assert_eq!(
+        QUEUE.rows(&memory, 0..u64::MAX, 10).unwrap(),
+        [98, 99, 500].map(|number| (number, Number(number)))
+    );
     assert_eq!(memory.touched.get(), 4, "the bounds and three rows");
 }

@@ -21,8 +21,14 @@ pub trait StateReader {
     /// Returns the value of a key, or `None` if the key does not exist.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError>;
 
-    /// Returns the first `limit` pairs from `start` to `end` in key order. Returns no pairs if `start` is after `end`.
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError>;
+    /// Returns the first `limit` pairs from `start` to `end` in key order. Returns no pairs if
+    /// `start` is after `end`.
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, StateError>;
 }
 
 /// The metadata state, overlaid with changes that are not written yet.
@@ -56,11 +62,17 @@ impl<'v> StateOverlay<'v> {
 
     /// Returns true if a key in `start..end` was changed.
     pub(in crate::meta) fn changes_within(&self, start: &[u8], end: &[u8]) -> bool {
-        self.changes.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))).next().is_some()
+        self.changes
+            .range::<[u8], _>((Bound::Included(start), Bound::Excluded(end)))
+            .next()
+            .is_some()
     }
 
     /// Returns true if any key that this overlay wrote has a different value in `earlier`.
-    pub(in crate::meta) fn differs_from(&self, earlier: &StateOverlay<'_>) -> Result<bool, StateError> {
+    pub(in crate::meta) fn differs_from(
+        &self,
+        earlier: &StateOverlay<'_>,
+    ) -> Result<bool, StateError> {
         for (key, value) in &self.changes {
             if earlier.get(key)? != *value {
                 return Ok(true);
@@ -88,15 +100,23 @@ impl StateReader for StateOverlay<'_> {
         }
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, StateError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, StateError> {
         let mut pairs = Pairs::new();
         let mut start = start.map(<[u8]>::to_vec);
 
-        // The overlay may delete rows from a page of the base, so keep reading until there are enough.
+        // The overlay may delete rows from a page of the base, so keep reading until there are
+        // enough.
         while pairs.len() < limit && !is_empty(as_slice(&start), end) {
             let page = self.base.scan(as_slice(&start), end, limit)?;
-            // A full page covers the keys up to its last one. A short page covers all keys up to `end`.
-            let last_key = if page.len() >= limit { page.last().map(|(key, _)| key.clone()) } else { None };
+            // A full page covers the keys up to its last one. A short page covers all keys up to
+            // `end`.
+            let last_key =
+                if page.len() >= limit { page.last().map(|(key, _)| key.clone()) } else { None };
             let page_end = last_key.as_deref().map_or(end, Bound::Included);
 
             let mut merged_page: BTreeMap<Vec<u8>, Vec<u8>> = page.into_iter().collect();
@@ -128,6 +148,9 @@ pub(in crate::meta) fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool 
     match (start, end) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
         (Bound::Included(start), Bound::Included(end)) => start > end,
-        (Bound::Included(start) | Bound::Excluded(start), Bound::Included(end) | Bound::Excluded(end)) => start >= end,
+        (
+            Bound::Included(start) | Bound::Excluded(start),
+            Bound::Included(end) | Bound::Excluded(end),
+        ) => start >= end,
     }
 }

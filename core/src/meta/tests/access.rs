@@ -27,22 +27,51 @@ fn denied<T>(user: &str, right: Right, name: &str) -> Result<T, Refusal> {
 }
 
 impl Machine {
-    pub fn grant(&mut self, text: &str, principal: Principal, rights: &str) -> Result<ChangedGrant, Refusal> {
+    pub fn grant(
+        &mut self,
+        text: &str,
+        principal: Principal,
+        rights: &str,
+    ) -> Result<ChangedGrant, Refusal> {
         let added = rights.parse().unwrap();
-        self.once(ChangeGrant { directory: directory(text), principal, added, removed: Rights::NONE })
+        self.once(ChangeGrant {
+            directory: directory(text),
+            principal,
+            added,
+            removed: Rights::NONE,
+        })
     }
 
     fn revoke(&mut self, text: &str, principal: Principal) -> Result<ChangedGrant, Refusal> {
-        self.once(ChangeGrant { directory: directory(text), principal, added: Rights::NONE, removed: Rights::ALL })
+        self.once(ChangeGrant {
+            directory: directory(text),
+            principal,
+            added: Rights::NONE,
+            removed: Rights::ALL,
+        })
     }
 
-    fn set_member(&mut self, group: &str, user: &str, is_member: bool) -> Result<Vec<String>, Refusal> {
-        self.once(SetMembership { group: group.to_owned(), users: vec![user.to_owned()], is_member })
+    fn set_member(
+        &mut self,
+        group: &str,
+        user: &str,
+        is_member: bool,
+    ) -> Result<Vec<String>, Refusal> {
+        self.once(SetMembership {
+            group: group.to_owned(),
+            users: vec![user.to_owned()],
+            is_member,
+        })
     }
 
     /// Creates a directory, and gives a user rights on it.
     fn share(&mut self, text: &str, name: &str, rights: &str) {
-        self.once(MakeDirectory { path: path(text), attributes: START.into(), is_exclusive: false }).unwrap();
+        self.once(MakeDirectory {
+            path: path(text),
+            attributes: START.into(),
+            is_exclusive: false,
+        })
+        .unwrap();
         self.grant(text, user(name), rights).unwrap();
     }
 
@@ -55,8 +84,15 @@ impl Machine {
     }
 
     /// Runs a query with the rights of `user`.
-    fn ask<T>(&self, user: &str, ask: impl FnOnce(&Access<'_>) -> Result<T, MetadataError>) -> Result<T, Refusal> {
-        query(Access::of(&self.state, &Caller::Client(user.to_owned())).and_then(|access| ask(&access)))
+    fn ask<T>(
+        &self,
+        user: &str,
+        ask: impl FnOnce(&Access<'_>) -> Result<T, MetadataError>,
+    ) -> Result<T, Refusal> {
+        query(
+            Access::of(&self.state, &Caller::Client(user.to_owned()))
+                .and_then(|access| ask(&access)),
+        )
     }
 
     /// Returns a user's rights on a name, as text such as `list,read`.
@@ -83,7 +119,12 @@ impl Machine {
 fn with_homes() -> (Machine, FileInfo) {
     let mut machine = Machine::checked();
     for user in ["alice", "mallory"] {
-        machine.once(AddUser { name: user.to_owned(), home: Some(name(&format!("home/{user}")).into()) }).unwrap();
+        machine
+            .once(AddUser {
+                name: user.to_owned(),
+                home: Some(name(&format!("home/{user}")).into()),
+            })
+            .unwrap();
     }
 
     let file = machine.upload("home/alice/pay", 1);
@@ -102,45 +143,80 @@ fn rights_are_the_union_of_the_grants_along_the_path() {
     assert_eq!(machine.rights("alice", "a/b/c/file"), "list,write");
 
     machine.set_member("team", "alice", true).unwrap();
-    let rights = ["a", "a/b", "a/b/c/file", "a/b/c/new/deeper"].map(|text| machine.rights("alice", text));
+    let rights =
+        ["a", "a/b", "a/b/c/file", "a/b/c/new/deeper"].map(|text| machine.rights("alice", text));
     assert_eq!(rights, ["list", "list,read", "list,read,write", "list,read,write"]);
     assert_eq!(machine.rights("never-added", "a/b/c/file"), "list");
 
     let visible_grants = |user| {
-        let grants = machine.ask(user, |access| access.show_grants(&ShowGrants { target: by_name("a/b"), skipped: 0 }));
-        Vec::from_iter(grants.unwrap().iter().map(|grant| format!("{} {}", grant.name.or_root(), grant.principal)))
+        let grants = machine.ask(user, |access| {
+            access.show_grants(&ShowGrants { target: by_name("a/b"), skipped: 0 })
+        });
+        Vec::from_iter(
+            grants
+                .unwrap()
+                .iter()
+                .map(|grant| format!("{} {}", grant.name.or_root(), grant.principal)),
+        )
     };
     assert_eq!(
         visible_grants("alice"),
         ["a/b group team", "/ group everyone"],
         "only a manager sees the grants of others"
     );
-    assert_eq!(machine.access().show_grants(&ShowGrants { target: by_name("a/b"), skipped: 2 }).unwrap().len(), 2);
+    assert_eq!(
+        machine
+            .access()
+            .show_grants(&ShowGrants { target: by_name("a/b"), skipped: 2 })
+            .unwrap()
+            .len(),
+        2
+    );
 }
 
 #[test]
 fn a_refusal_does_not_show_whether_a_name_or_an_id_exists() {
     let (mut machine, file) = with_homes();
 
-    for text in ["home/alice/pay", "home/alice/none", "home/alice/pay/below", "home/alice", "home/nobody"] {
-        assert_eq!(machine.ask("mallory", |access| access.stat(&by_name(text))), denied("mallory", Right::Read, text));
+    for text in
+        ["home/alice/pay", "home/alice/none", "home/alice/pay/below", "home/alice", "home/nobody"]
+    {
+        assert_eq!(
+            machine.ask("mallory", |access| access.stat(&by_name(text))),
+            denied("mallory", Right::Read, text)
+        );
         let delete = DeleteFile { path: path(text), expected: None };
         let parent = text.rsplit_once('/').unwrap().0;
-        assert_eq!(machine.by("mallory", |machine| machine.once(delete)), denied("mallory", Right::Write, parent));
+        assert_eq!(
+            machine.by("mallory", |machine| machine.once(delete)),
+            denied("mallory", Right::Write, parent)
+        );
     }
 
     for id in [file.inode, machine.inode("home/alice"), InodeId(999)] {
         let lookup = machine.ask("mallory", |access| access.find_entry(&FileTarget::Inode(id)));
         assert_eq!(
             lookup,
-            Ok(FoundEntry { is_sealed: false, is_read_only: false.into(), entry: None, rights: Rights::NONE })
+            Ok(FoundEntry {
+                is_sealed: false,
+                is_read_only: false.into(),
+                entry: None,
+                rights: Rights::NONE
+            })
         );
 
-        let set = SetAttributes { target: FileTarget::Inode(id), change: AttributeChange::default(), extended: None };
+        let set = SetAttributes {
+            target: FileTarget::Inode(id),
+            change: AttributeChange::default(),
+            extended: None,
+        };
         assert_eq!(machine.by("mallory", |machine| machine.once(set)), Err(Refusal::NotFound));
 
         let delete = DeleteFile { path: FilePath::in_directory(id, name("pay")), expected: None };
-        assert_eq!(machine.by("mallory", |machine| machine.once(delete)), Err(Refusal::DirectoryGone));
+        assert_eq!(
+            machine.by("mallory", |machine| machine.once(delete)),
+            Err(Refusal::DirectoryGone)
+        );
 
         let target = CommitTarget::Nameless(id, new_inode());
         let commit: CheckedCommit = Commit::whole(target, Expect::Any, 0);
@@ -153,9 +229,17 @@ fn without_list_an_id_shows_no_name_and_without_read_no_bytes() {
     let (mut machine, file) = with_homes();
     let by_id = FileTarget::Inode(file.inode);
     let hidden_name = FileName::of_nameless(file.inode);
-    let extended = Some(ExtendedChange { name: "user.note".to_owned(), value: Some(b"secret".to_vec()) });
-    machine.once(SetAttributes { target: by_id.clone(), change: AttributeChange::default(), extended }).unwrap();
-    let locate = LocateGroups { inode: file.inode, blob: file.blob.unwrap(), first: GroupIndex(0), limit: 1 };
+    let extended =
+        Some(ExtendedChange { name: "user.note".to_owned(), value: Some(b"secret".to_vec()) });
+    machine
+        .once(SetAttributes { target: by_id.clone(), change: AttributeChange::default(), extended })
+        .unwrap();
+    let locate = LocateGroups {
+        inode: file.inode,
+        blob: file.blob.unwrap(),
+        first: GroupIndex(0),
+        limit: 1,
+    };
 
     for (user, rights) in [("reader", "read"), ("writer", "write"), ("lister", "list")] {
         machine.grant("home/alice", self::user(user), rights).unwrap();
@@ -166,7 +250,8 @@ fn without_list_an_id_shows_no_name_and_without_read_no_bytes() {
             "{user}"
         );
 
-        let (_, groups) = machine.ask(user, |access| access.open_entry(&by_name("home/alice/pay"))).unwrap();
+        let (_, groups) =
+            machine.ask(user, |access| access.open_entry(&by_name("home/alice/pay"))).unwrap();
         let locations = machine.ask(user, |access| access.locate(&locate));
         assert_eq!([!groups.is_empty(), locations.is_ok()], [user == "reader"; 2], "{user}");
     }
@@ -181,7 +266,8 @@ fn a_link_gives_no_new_right_and_a_file_is_judged_at_any_of_its_names() {
     machine.link(file.inode, "home/alice/shared/pay").unwrap();
     machine.grant("home/alice/shared", user("mallory"), "list,read").unwrap();
 
-    let info = machine.ask("mallory", |access| access.stat(&FileTarget::Inode(file.inode))).unwrap();
+    let info =
+        machine.ask("mallory", |access| access.stat(&FileTarget::Inode(file.inode))).unwrap();
     assert_eq!(info.name, FileName::of_nameless(file.inode), "the first name stays hidden");
 
     machine.remove("home/alice/pay");
@@ -197,18 +283,34 @@ fn only_a_manager_chooses_the_number_of_copies() {
     machine.user = "mallory";
 
     let set = |text, copies| SetReplication { target: by_name(text), copies };
-    assert_eq!(machine.once(set("home/alice/pay", Some(1))), denied("mallory", Right::Manage, "home/alice/pay"));
-    assert_eq!(machine.once(set("home/alice", None)), denied("mallory", Right::Manage, "home/alice"));
+    assert_eq!(
+        machine.once(set("home/alice/pay", Some(1))),
+        denied("mallory", Right::Manage, "home/alice/pay")
+    );
+    assert_eq!(
+        machine.once(set("home/alice", None)),
+        denied("mallory", Right::Manage, "home/alice")
+    );
     machine.once(set("home/alice/pay", None)).unwrap();
 
     let single = |text| CreateBlob { replication: Some(1), ..create_request(1, text) };
-    assert_eq!(machine.create(single("home/alice/new"), &[1]), denied("mallory", Right::Manage, "home/alice"));
+    assert_eq!(
+        machine.create(single("home/alice/new"), &[1]),
+        denied("mallory", Right::Manage, "home/alice")
+    );
 
-    // She may choose the replication in her own home, but the choice does not follow the upload elsewhere.
+    // She may choose the replication in her own home, but the choice does not follow the upload
+    // elsewhere.
     let blob = machine.create(single("home/mallory/new"), &[1]).unwrap().blob;
-    let upload = Some(CheckedUpload::Open(finished(blob, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[1])])])));
+    let upload = Some(CheckedUpload::Open(finished(
+        blob,
+        1,
+        9,
+        vec![report(0, 1, vec![chunk(0, 9, 0, &[1])])],
+    )));
     let commit = |replication| {
-        let target = CommitTarget::Path(path("home/alice/new"), NewInode { replication, ..new_inode() });
+        let target =
+            CommitTarget::Path(path("home/alice/new"), NewInode { replication, ..new_inode() });
         Commit { upload: upload.clone(), ..Commit::whole(target, Expect::Any, 9) }
     };
     assert_eq!(machine.once(commit(Some(1))), denied("mallory", Right::Manage, "home/alice"));
@@ -230,22 +332,39 @@ fn locks_need_rights_and_nobody_locks_the_future_files_of_others() {
     };
 
     let hidden_name = format!("#{}", file.inode);
-    assert_eq!(claim(&mut machine, file.inode, LockMode::Exclusive, 9), denied("mallory", Right::Write, &hidden_name));
+    assert_eq!(
+        claim(&mut machine, file.inode, LockMode::Exclusive, 9),
+        denied("mallory", Right::Write, &hidden_name)
+    );
     claim(&mut machine, file.inode, LockMode::Shared, 9).unwrap();
 
     claim(&mut machine, own_ids.start, LockMode::Exclusive, 9).unwrap();
     for future_inode in [alice_ids.start, own_ids.end] {
-        assert_eq!(claim(&mut machine, future_inode, LockMode::Exclusive, 9), Err(Refusal::NotFound));
+        assert_eq!(
+            claim(&mut machine, future_inode, LockMode::Exclusive, 9),
+            Err(Refusal::NotFound)
+        );
     }
 
     // Without her grant, mallory can shrink her lock, but cannot extend it.
     machine.by(ADMIN, |machine| machine.revoke("home/alice", user("mallory"))).unwrap();
     assert_eq!(claim(&mut machine, file.inode, LockMode::Shared, 10), Err(Refusal::NotFound));
-    assert_eq!(claim(&mut machine, file.inode, LockMode::Shared, 5), Ok(ClaimOutcome::Granted(None)));
+    assert_eq!(
+        claim(&mut machine, file.inode, LockMode::Shared, 5),
+        Ok(ClaimOutcome::Granted(None))
+    );
 
-    let sessions =
-        |user| machine.ask(user, |access| access.list_sessions(&ListSessions { after: None })).unwrap().len();
-    let claims = |user| machine.ask(user, |access| access.list_claims(&ListClaims { session, after: None })).unwrap();
+    let sessions = |user| {
+        machine
+            .ask(user, |access| access.list_sessions(&ListSessions { after: None }))
+            .unwrap()
+            .len()
+    };
+    let claims = |user| {
+        machine
+            .ask(user, |access| access.list_claims(&ListClaims { session, after: None }))
+            .unwrap()
+    };
     assert_eq!((sessions("mallory"), sessions("alice"), claims("alice")), (1, 0, vec![]));
     assert!(claims("mallory").iter().all(|claim| claim.name == FileName::of_nameless(claim.inode)));
 }
@@ -267,7 +386,10 @@ fn a_removed_user_can_do_nothing_and_its_name_is_never_used_again() {
 
     machine.once(RemoveUser { name: "alice".to_owned() }).unwrap();
     assert_eq!(machine.ask("alice", |access| access.who_am_i()), Err(Refusal::Revoked));
-    assert_eq!(machine.by("alice", |machine| machine.delete(1, "home/alice/pay")), Err(Refusal::Revoked));
+    assert_eq!(
+        machine.by("alice", |machine| machine.delete(1, "home/alice/pay")),
+        Err(Refusal::Revoked)
+    );
     let user_removed = Some(Refusal::UserRemoved { user: "alice".into() });
     assert_eq!(machine.once(add("alice")).err(), user_removed);
     assert_eq!(machine.grant("home", user("alice"), "read").err(), user_removed);
@@ -283,13 +405,18 @@ fn a_removed_user_can_do_nothing_and_its_name_is_never_used_again() {
 fn groups_and_grants_have_limits() {
     let (mut machine, _) = with_homes();
     assert_eq!(machine.set_member("everyone", "alice", false), Err(Refusal::BuiltInGroup));
-    assert_eq!(machine.set_member("team", "bob", true), Err(Refusal::UnknownUser { user: "bob".into() }));
+    assert_eq!(
+        machine.set_member("team", "bob", true),
+        Err(Refusal::UnknownUser { user: "bob".into() })
+    );
     assert_eq!(machine.grant("home/alice/pay", user("bob"), "read"), Err(Refusal::NotDirectory));
 
-    let group_count =
-        (0..).take_while(|number| machine.set_member(&format!("g{number}"), "alice", true).is_ok()).count();
-    let grant_count =
-        (0..).take_while(|number| machine.grant("home", user(&format!("u{number}")), "read").is_ok()).count();
+    let group_count = (0..)
+        .take_while(|number| machine.set_member(&format!("g{number}"), "alice", true).is_ok())
+        .count();
+    let grant_count = (0..)
+        .take_while(|number| machine.grant("home", user(&format!("u{number}")), "read").is_ok())
+        .count();
     assert_eq!((group_count, grant_count), (USER_GROUPS_MAX, DIRECTORY_GRANTS_MAX));
 }
 
@@ -301,7 +428,9 @@ fn a_directory_with_a_grant_stays_and_its_grants_rest_while_it_is_in_the_trash()
     machine.grant("a", user("bob"), "all").unwrap();
     machine.remove("a/file");
 
-    let sees = |machine: &Machine| machine.ask("bob", |access| access.stat(&FileTarget::Inode(file.inode))).is_ok();
+    let sees = |machine: &Machine| {
+        machine.ask("bob", |access| access.stat(&FileTarget::Inode(file.inode))).is_ok()
+    };
     assert!(sees(&machine));
 
     machine.remove_directory(1, "a", false).unwrap();
@@ -326,11 +455,20 @@ fn an_observer_sees_a_name_only_with_list() {
     let visible_names = |machine: &Machine, user| {
         let request = CountCopies { without: None, after: None };
         let (events, counts) = machine.ask(user, |access| {
-            Ok((access.events(0, FormatLevel::NEWEST)?, access.count_copies(request, &BTreeMap::new())?))
+            Ok((
+                access.events(0, FormatLevel::NEWEST)?,
+                access.count_copies(request, &BTreeMap::new())?,
+            ))
         })?;
-        Ok([events[0].1.decision.clone().place_mut().unwrap().to_string(), counts.files[0].name.to_string()])
+        Ok([
+            events[0].1.decision.clone().place_mut().unwrap().to_string(),
+            counts.files[0].name.to_string(),
+        ])
     };
-    assert_eq!(visible_names(&machine, "alice"), Err(Refusal::NotObserver { user: "alice".into() }));
+    assert_eq!(
+        visible_names(&machine, "alice"),
+        Err(Refusal::NotObserver { user: "alice".into() })
+    );
 
     machine.set_member("observers", "alice", true).unwrap();
     machine.set_member("observers", "mallory", true).unwrap();
@@ -369,7 +507,13 @@ fn a_check_reads_a_few_keys_per_level_however_many_users_and_grants_there_are() 
         let shared_directory = format!("a/user-{number}");
         machine.once(AddUser { name: other.clone(), home: None }).unwrap();
         let attributes = file_time(machine.now).into();
-        machine.once(MakeDirectory { path: name(&shared_directory).into(), attributes, is_exclusive: true }).unwrap();
+        machine
+            .once(MakeDirectory {
+                path: name(&shared_directory).into(),
+                attributes,
+                is_exclusive: true,
+            })
+            .unwrap();
         machine.grant(&shared_directory, user(&other), "list,read,write,manage").unwrap();
     }
     assert_eq!(cost(&mut machine, "alice"), user_cost);

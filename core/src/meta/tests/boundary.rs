@@ -20,11 +20,14 @@ fn each_setting_is_refused_just_outside_of_its_bounds() {
     let mut machine = Machine::with_nodes(REPLICATION_MAX.into());
     for setting in CLUSTER_SETTINGS {
         let valid_values = [setting.min, setting.max, setting.default()];
-        let invalid_values = setting.min.checked_sub(1).into_iter().chain(setting.max.checked_add(1));
+        let invalid_values =
+            setting.min.checked_sub(1).into_iter().chain(setting.max.checked_add(1));
 
         for value in invalid_values.chain(valid_values) {
-            let result = machine.once(ChangeSettings { changes: vec![SettingChange { key: setting.key, value }] });
-            let is_outside = matches!(result, Err(Refusal::Settings(InvalidSettings::OutOfBounds { .. })));
+            let result = machine
+                .once(ChangeSettings { changes: vec![SettingChange { key: setting.key, value }] });
+            let is_outside =
+                matches!(result, Err(Refusal::Settings(InvalidSettings::OutOfBounds { .. })));
             assert_eq!(is_outside, !valid_values.contains(&value), "{}: {result:?}", setting.name);
         }
     }
@@ -37,16 +40,23 @@ fn lists_in_commands_have_a_limit() {
 
     for excess in [0, 1] {
         let users = vec!["alice".to_owned(); CHANGED_MEMBERS_MAX + excess];
-        let membership_result = machine.once(SetMembership { group: "staff".to_owned(), users, is_member: true });
+        let membership_result =
+            machine.once(SetMembership { group: "staff".to_owned(), users, is_member: true });
 
         let expired_uploads = vec![UploadNonce(1); UPLOADS_CHECKED_AT_ONCE + excess];
-        let reclaim_result = machine.apply(ReclaimSpace { expired_uploads, ..ReclaimSpace::default() });
+        let reclaim_result =
+            machine.apply(ReclaimSpace { expired_uploads, ..ReclaimSpace::default() });
 
-        let record = dfs_formats::Catalog::default().sample::<wire::membership::InventoryRecord>().value;
+        let record =
+            dfs_formats::Catalog::default().sample::<wire::membership::InventoryRecord>().value;
         let records = vec![record; DROPPED_COPIES_MAX + excess];
         let alive = BTreeSet::new();
-        let uncount_result =
-            machine.apply(UncountCopies { node: NodeId(1), incarnation: Incarnation(1), records, alive });
+        let uncount_result = machine.apply(UncountCopies {
+            node: NodeId(1),
+            incarnation: Incarnation(1),
+            records,
+            alive,
+        });
 
         let refusals = [Refusal::TooLarge, Refusal::Malformed, Refusal::Malformed];
         let expected = if excess > 0 { refusals.map(Some) } else { [None, None, None] };
@@ -57,7 +67,8 @@ fn lists_in_commands_have_a_limit() {
 #[test]
 fn sessions_reserved_ranges_and_issuers_have_a_limit() {
     let mut machine = Machine::with_nodes(0);
-    let nearly_full_counters = Counters { sessions: SESSIONS_MAX - 1, ..counters(&machine.state).unwrap() };
+    let nearly_full_counters =
+        Counters { sessions: SESSIONS_MAX - 1, ..counters(&machine.state).unwrap() };
     machine.tamper(|state| COUNTERS.put(state, (), &nearly_full_counters));
     let refusals = [0, 1].map(|_| machine.once(OpenSession { label: String::new() }).err());
     assert_eq!(refusals, [None, Some(Refusal::TooManyLocks)]);
@@ -83,8 +94,16 @@ fn invitations_have_a_limit_and_name_a_possible_user() {
         let role = InvitedRole::User(user.to_owned());
         let expires = WallTime(2);
         let by = "root".to_owned();
-        let info =
-            InvitationInfo { key: key(number), role, uses: 1, used: 0, expires, by, by_key: key(0), is_revoked: false };
+        let info = InvitationInfo {
+            key: key(number),
+            role,
+            uses: 1,
+            used: 0,
+            expires,
+            by,
+            by_key: key(0),
+            is_revoked: false,
+        };
         machine.apply(AddInvitation { info, now: WallTime(1) })
     };
 
@@ -104,8 +123,14 @@ fn a_host_has_a_valid_name_and_a_limited_number_of_nodes() {
     invite(&mut machine, 1, InvitedRole::Metadata, 9);
 
     let first = enrolment(1, 10, &[(Role::Metadata, 11)]);
-    assert_eq!(machine.apply(Enrol { name: "a b".to_owned(), ..first.clone() }), Err(Refusal::Malformed));
-    assert_eq!(machine.apply(enrolment(1, 10, &[(Role::Storage, 11)])), Err(JoinRefusal::OtherRole.into()));
+    assert_eq!(
+        machine.apply(Enrol { name: "a b".to_owned(), ..first.clone() }),
+        Err(Refusal::Malformed)
+    );
+    assert_eq!(
+        machine.apply(enrolment(1, 10, &[(Role::Storage, 11)])),
+        Err(JoinRefusal::OtherRole.into())
+    );
     machine.apply(first).unwrap();
 
     let mut add_disks = |numbers: Range<usize>| {
@@ -119,8 +144,12 @@ fn a_host_has_a_valid_name_and_a_limited_number_of_nodes() {
         add_disks(start..HOST_NODES_MAX.min(start + JOINED_NODES_MAX)).unwrap();
     }
     assert_eq!(add_disks(5000..5001), Err(JoinRefusal::TooManyNodes.into()));
-    let holder = KeyHolder { role: Role::Storage, name: "5000".to_owned(), host: Some("oak".to_owned()) };
-    assert_eq!(machine.apply(RecordHolder { key: key(5000), holder }), Err(JoinRefusal::TooManyNodes.into()));
+    let holder =
+        KeyHolder { role: Role::Storage, name: "5000".to_owned(), host: Some("oak".to_owned()) };
+    assert_eq!(
+        machine.apply(RecordHolder { key: key(5000), holder }),
+        Err(JoinRefusal::TooManyNodes.into())
+    );
 }
 
 #[test]
@@ -132,8 +161,13 @@ fn a_revoked_key_does_not_join_and_a_taken_host_name_gets_a_number() {
     assert_eq!(machine.apply(enrolment(1, 11, &[])).unwrap().holders[0].role, Role::Admin);
 
     invite(&mut machine, 2, InvitedRole::Storage, 9);
-    for (holder, requested_name, assigned_name) in [(20, "oak", "oak"), (30, "oak-3", "oak-3"), (40, "oak", "oak-4")] {
-        let command = Enrol { name: requested_name.to_owned(), ..enrolment(2, holder, &[(Role::Storage, holder + 1)]) };
+    for (holder, requested_name, assigned_name) in
+        [(20, "oak", "oak"), (30, "oak-3", "oak-3"), (40, "oak", "oak-4")]
+    {
+        let command = Enrol {
+            name: requested_name.to_owned(),
+            ..enrolment(2, holder, &[(Role::Storage, holder + 1)])
+        };
         assert_eq!(machine.apply(command).unwrap().holders[0].host.as_deref(), Some(assigned_name));
     }
 }
@@ -142,7 +176,9 @@ fn a_revoked_key_does_not_join_and_a_taken_host_name_gets_a_number() {
 fn a_rotation_after_a_recovery_revokes_the_issuers_of_earlier_histories() {
     let mut machine = Machine::with_nodes(0);
     let history = History::default().next([], START, 7);
-    machine.state.write(crate::meta::recovery::begin_history(&machine.state, history, SECRET, START).unwrap());
+    machine.state.write(
+        crate::meta::recovery::begin_history(&machine.state, history, SECRET, START).unwrap(),
+    );
     machine.now = counters(&machine.state).unwrap().time.0;
 
     machine.once(issuer(1)).unwrap();
@@ -157,7 +193,9 @@ fn a_removed_node_can_only_become_active_and_a_location_has_valid_names() {
     let results = modes.map(|mode| machine.once(SetNodeMode { node: NodeId(4), mode }).err());
     assert_eq!(results, [None, None, Some(Refusal::NodeRemoved), None]);
 
-    let Command::RegisterNode(register) = machine.log[1].command.clone() else { panic!("a node has registered") };
+    let Command::RegisterNode(register) = machine.log[1].command.clone() else {
+        panic!("a node has registered")
+    };
     let location = Location { host: "a b".to_owned(), ..Location::default() };
     assert_eq!(machine.apply(RegisterNode { location, ..register }), Err(Refusal::Malformed));
 }
@@ -182,7 +220,13 @@ fn requests_about_what_does_not_exist_change_nothing() {
     assert_eq!(machine.once(grant), Err(Refusal::Malformed));
 
     machine.user = "mallory";
-    assert_eq!([BlobNumber(99), open].map(|blob| machine.apply(abort(blob))), [const { Err(Refusal::UploadGone) }; 2]);
-    let quota = SetQuota { target: FileTarget::Inode(InodeId::ROOT), change: super::quota::files(1).into() };
+    assert_eq!(
+        [BlobNumber(99), open].map(|blob| machine.apply(abort(blob))),
+        [const { Err(Refusal::UploadGone) }; 2]
+    );
+    let quota = SetQuota {
+        target: FileTarget::Inode(InodeId::ROOT),
+        change: super::quota::files(1).into(),
+    };
     assert_eq!(machine.once(quota), Err(Refusal::NotPermitted));
 }

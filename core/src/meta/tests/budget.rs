@@ -31,7 +31,8 @@ const ALL: [u8; 19] = [
 /// Like a real client, it reports each group when it allocates the next one.
 pub fn upload_groups(machine: &mut Machine, text: &str, groups: u32, nodes: &[u64]) -> BlobNumber {
     let chunk_size = ChunkSize::try_from(CHUNK_BYTES_DEFAULT).unwrap();
-    let blob = machine.create(CreateBlob { chunk_size, ..create_request(1, text) }, nodes).unwrap().blob;
+    let blob =
+        machine.create(CreateBlob { chunk_size, ..create_request(1, text) }, nodes).unwrap().blob;
     let reports = |group: u32| {
         let chunks = (0..16).map(|slot| chunk(group * 16 + slot, CHUNK_BYTES_DEFAULT, 0, nodes));
         vec![report(group, 1, chunks.collect())]
@@ -81,11 +82,17 @@ fn a_file_and_its_directory_cost_at_most_300_bytes_besides_their_names() {
 
         // Each name is stored twice: in its entry and in its inode.
         let overhead = machine.bytes_of(&ALL) - 2 * names.iter().map(String::len).sum::<usize>();
-        assert!(overhead / names.len() <= 300, "{} bytes for a file like {}", overhead / names.len(), names[0]);
+        assert!(
+            overhead / names.len() <= 300,
+            "{} bytes for a file like {}",
+            overhead / names.len(),
+            names[0]
+        );
     }
 }
 
-/// Uses realistic records: with long ids as after a recovery, and with the attributes that a mount sets.
+/// Uses realistic records: with long ids as after a recovery, and with the attributes that a mount
+/// sets.
 #[test]
 fn a_plain_small_file_takes_one_entry_and_at_most_400_bytes_besides_its_name() {
     const FILES: usize = 100;
@@ -97,7 +104,8 @@ fn a_plain_small_file_takes_one_entry_and_at_most_400_bytes_besides_its_name() {
         let first_blob = machine.apply(ReserveIds { random: 0 }).unwrap().ids.start.0 + 100_000;
 
         let request_tables = [REQUESTS.number(), REQUEST_ORDER.number()];
-        let other_tables: Vec<u8> = (0..ENGINE_TABLES).filter(|table| !request_tables.contains(table)).collect();
+        let other_tables: Vec<u8> =
+            (0..ENGINE_TABLES).filter(|table| !request_tables.contains(table)).collect();
         let entries_before = machine.log.len();
         let bytes_before = machine.bytes_of(&other_tables);
 
@@ -107,7 +115,8 @@ fn a_plain_small_file_takes_one_entry_and_at_most_400_bytes_besides_its_name() {
             let blob = super::small_file::small(&machine, BlobNumber(first_blob + number as u64));
             let blob = SmallBlob { chunk: chunk(0, 4096, 0, &[1, 2, 3]), ..blob };
             let attributes = AttributeChange { mode, owner, ..AttributeChange::default() };
-            let commit = Commit { attributes, ..whole(&format!("{number:08}"), Expect::Absent, 4096) };
+            let commit =
+                Commit { attributes, ..whole(&format!("{number:08}"), Expect::Absent, 4096) };
             machine.once(commit.with_upload(Some(CheckedUpload::Small(Box::new(blob))))).unwrap();
         }
 
@@ -115,7 +124,8 @@ fn a_plain_small_file_takes_one_entry_and_at_most_400_bytes_besides_its_name() {
         let bytes_per_file = (machine.bytes_of(&other_tables) - bytes_before) / FILES - 8;
         let bytes_per_result = machine.bytes_of(&request_tables) / FILES;
         println!(
-            "a small file takes {bytes_per_file} bytes besides its name, and its result {bytes_per_result} (recovered: {is_recovered})"
+            "a small file takes {bytes_per_file} bytes besides its name, and its result \
+             {bytes_per_result} (recovered: {is_recovered})"
         );
         assert_eq!(machine.log.len() - entries_before, FILES);
         assert!(bytes_per_file <= 400, "{bytes_per_file} bytes");
@@ -147,7 +157,10 @@ fn a_page_of_locations_fits_a_message() {
     let inode = machine.stat("a").unwrap().inode;
     let request = LocateGroups { inode, blob, first: GroupIndex(64), limit: u32::MAX };
     let rest = locate(&machine.state, &request).unwrap();
-    assert_eq!(rest.iter().map(|group| group.group.0).collect::<Vec<_>>(), [64, 65, 66, 67, 68, 69]);
+    assert_eq!(
+        rest.iter().map(|group| group.group.0).collect::<Vec<_>>(),
+        [64, 65, 66, 67, 68, 69]
+    );
 
     let past_the_end = LocateGroups { inode, blob, first: GroupIndex(u32::MAX), limit: 9 };
     assert_eq!(locate(&machine.state, &past_the_end).unwrap(), vec![]);

@@ -42,8 +42,14 @@ pub fn write(file: &FileInfo, range: Range<u64>) -> CheckedCommit {
 }
 
 /// Returns a commit that overwrites `range` of `file` with the bytes of `source` at `offset`.
-pub fn copy_range(source: &FileInfo, offset: u64, file: &FileInfo, range: Range<u64>) -> CheckedCommit {
-    let ranges = vec![EditedRange { span: range.clone().into(), source: RangeSource::Base(offset) }];
+pub fn copy_range(
+    source: &FileInfo,
+    offset: u64,
+    file: &FileInfo,
+    range: Range<u64>,
+) -> CheckedCommit {
+    let ranges =
+        vec![EditedRange { span: range.clone().into(), source: RangeSource::Base(offset) }];
     Commit { base: Some(source.revision()), ranges, ..write(file, range) }
 }
 
@@ -51,7 +57,13 @@ pub fn copy_range(source: &FileInfo, offset: u64, file: &FileInfo, range: Range<
 pub fn merge_of(file: &FileInfo, range: Range<u64>) -> CheckedCommit {
     let base = Some(file.revision());
     let ranges = ranges(range);
-    Commit { mode: CommitMode::Merge, base, ranges, expect: Expect::Any, ..rewrite(file, file.size) }
+    Commit {
+        mode: CommitMode::Merge,
+        base,
+        ranges,
+        expect: Expect::Any,
+        ..rewrite(file, file.size)
+    }
 }
 
 /// Returns a commit that makes a hole in a revision.
@@ -110,14 +122,20 @@ impl Machine {
                 let current_file = stat(&self.state, &FileTarget::Path(path.clone()));
                 current_file.map_or(Expect::Absent, |info| Expect::Revision(info.revision()))
             }
-            UploadTarget::Append(_) | UploadTarget::Inode(_) | UploadTarget::Nameless(_) => Expect::Any,
+            UploadTarget::Append(_) | UploadTarget::Inode(_) | UploadTarget::Nameless(_) => {
+                Expect::Any
+            }
         };
 
         self.targets.insert(blob, (target, expect));
     }
 
     /// Places a group of an open upload on `nodes`.
-    pub fn allocate(&mut self, request: AllocateGroup, nodes: &[u64]) -> Result<Allocation, Refusal> {
+    pub fn allocate(
+        &mut self,
+        request: AllocateGroup,
+        nodes: &[u64],
+    ) -> Result<Allocation, Refusal> {
         self.apply(PlaceGroup::new(request, ids(nodes)))
     }
 
@@ -125,11 +143,15 @@ impl Machine {
     pub fn commit_of(&self, upload: FinishedUpload) -> CheckedCommit {
         let size = upload.size;
         let commit = match self.targets.get(&upload.blob).cloned() {
-            Some((UploadTarget::Create(path) | UploadTarget::Replace(path), expect)) => whole_at(path, expect, size),
+            Some((UploadTarget::Create(path) | UploadTarget::Replace(path), expect)) => {
+                whole_at(path, expect, size)
+            }
             Some((UploadTarget::Append(path), expect)) => {
                 Commit { mode: CommitMode::Append, ..whole_at(path, expect, size) }
             }
-            Some((UploadTarget::Inode(inode), expect)) => Commit::whole(CommitTarget::Inode(inode), expect, size),
+            Some((UploadTarget::Inode(inode), expect)) => {
+                Commit::whole(CommitTarget::Inode(inode), expect, size)
+            }
             Some((UploadTarget::Nameless(directory), expect)) => {
                 Commit::whole(CommitTarget::Nameless(directory, new_inode()), expect, size)
             }
@@ -141,20 +163,28 @@ impl Machine {
 
     /// Commits an upload.
     ///
-    /// The request key derives from the blob and the nonce, so a second call is a retry of the first.
+    /// The request key derives from the blob and the nonce, so a second call is a retry of the
+    /// first.
     pub fn commit(&mut self, upload: FinishedUpload) -> Result<FileInfo, Refusal> {
         let key = self.key(1 << 127 | u128::from(upload.blob.0) << 64 | upload.nonce.0);
         Ok(self.apply(key.of(self.commit_of(upload)))?.file)
     }
 
-    /// Opens an upload of at most one group, and returns it with replicas reported on nodes 1 and 2.
+    /// Opens an upload of at most one group, and returns it with replicas reported on nodes 1
+    /// and 2.
     pub fn stage_bytes(&mut self, size: u64) -> CheckedUpload {
         let nonce = 1_000_000 + self.log.len() as u128;
         let bytes = u32::try_from(size).unwrap();
         let upload = self.create(replace_request(nonce, "staged"), &[1, 2, 3]).unwrap();
 
-        let chunks = (0..bytes.div_ceil(CHUNK)).map(|index| chunk(index, CHUNK.min(bytes - index * CHUNK), 0, &[1, 2]));
-        CheckedUpload::Open(finished(upload.blob, nonce, size, vec![report(0, 1, chunks.collect())]))
+        let chunks = (0..bytes.div_ceil(CHUNK))
+            .map(|index| chunk(index, CHUNK.min(bytes - index * CHUNK), 0, &[1, 2]));
+        CheckedUpload::Open(finished(
+            upload.blob,
+            nonce,
+            size,
+            vec![report(0, 1, chunks.collect())],
+        ))
     }
 
     /// Uploads the bytes of a commit, if it has any.
@@ -170,7 +200,11 @@ impl Machine {
         let outcome = self.once(commit)?;
 
         let retry_outcome = self.execute(self.log.last().unwrap().clone());
-        assert_eq!(retry_outcome, Ok(Outcome::CheckedCommit(outcome.clone())), "a retry has the same result");
+        assert_eq!(
+            retry_outcome,
+            Ok(Outcome::CheckedCommit(outcome.clone())),
+            "a retry has the same result"
+        );
 
         Ok(outcome.file)
     }
@@ -188,7 +222,9 @@ impl Machine {
 
     /// Opens an upload of an empty file that may replace the current one.
     pub fn open_over(&mut self, nonce: u128, text: &str) -> BlobNumber {
-        self.create(CreateBlob { size_hint: Some(0), ..replace_request(nonce, text) }, &[]).unwrap().blob
+        self.create(CreateBlob { size_hint: Some(0), ..replace_request(nonce, text) }, &[])
+            .unwrap()
+            .blob
     }
 
     /// Opens an upload with its first group on nodes 1, 2 and 3.
@@ -200,8 +236,16 @@ impl Machine {
         self.delete_tried_at(request, text, self.now)
     }
 
-    pub fn delete_tried_at(&mut self, request: u128, text: &str, first_tried_ms: u64) -> Result<FileInfo, Refusal> {
-        self.apply(request_key(request, first_tried_ms).of(DeleteFile { path: path(text), expected: None }))
+    pub fn delete_tried_at(
+        &mut self,
+        request: u128,
+        text: &str,
+        first_tried_ms: u64,
+    ) -> Result<FileInfo, Refusal> {
+        self.apply(
+            request_key(request, first_tried_ms)
+                .of(DeleteFile { path: path(text), expected: None }),
+        )
     }
 
     /// Deletes a name that exists.
@@ -218,12 +262,22 @@ impl Machine {
     }
 
     pub fn make_directory(&mut self, request: u128, text: &str) -> Result<DirectoryInfo, Refusal> {
-        let make = MakeDirectory { path: path(text), attributes: WallTime(7).into(), is_exclusive: false };
+        let make =
+            MakeDirectory { path: path(text), attributes: WallTime(7).into(), is_exclusive: false };
         self.apply(self.key(request).of(make))
     }
 
-    pub fn remove_directory(&mut self, request: u128, text: &str, when_empty: bool) -> Result<(), Refusal> {
-        self.apply(self.key(request).of(RemoveDirectory { path: path(text), when_empty, expected: None }))
+    pub fn remove_directory(
+        &mut self,
+        request: u128,
+        text: &str,
+        when_empty: bool,
+    ) -> Result<(), Refusal> {
+        self.apply(self.key(request).of(RemoveDirectory {
+            path: path(text),
+            when_empty,
+            expected: None,
+        }))
     }
 
     pub fn set_attributes(&mut self, text: &str, change: AttributeChange) -> ListEntry {
@@ -252,19 +306,31 @@ impl Machine {
     }
 
     pub fn directory(&self, text: &str) -> DirectoryInfo {
-        let Ok(Some(ListEntry::Directory(info))) = self.find(&by_name(text)) else { panic!("{text} is no directory") };
+        let Ok(Some(ListEntry::Directory(info))) = self.find(&by_name(text)) else {
+            panic!("{text} is no directory")
+        };
         info
     }
 
     /// Returns the locations of a blob's groups, as a reader of the file `inode` gets them.
-    pub fn locate_in(&self, inode: InodeId, blob: BlobNumber) -> Result<Vec<GroupLocations>, Refusal> {
+    pub fn locate_in(
+        &self,
+        inode: InodeId,
+        blob: BlobNumber,
+    ) -> Result<Vec<GroupLocations>, Refusal> {
         let request = LocateGroups { inode, blob, first: GroupIndex(0), limit: 64 };
-        query(if inode.is_in_snapshots() { self.access().locate(&request) } else { locate(&self.state, &request) })
+        query(if inode.is_in_snapshots() {
+            self.access().locate(&request)
+        } else {
+            locate(&self.state, &request)
+        })
     }
 
     /// Returns the locations of a blob's groups, through the first file that references the blob.
     pub fn locate(&self, blob: BlobNumber) -> Vec<GroupLocations> {
-        let reference = BlobUsers::of(blob, &BLOBS.referred(&self.state, blob).unwrap()).next(&self.state).unwrap();
+        let reference = BlobUsers::of(blob, &BLOBS.referred(&self.state, blob).unwrap())
+            .next(&self.state)
+            .unwrap();
         self.locate_in(reference.unwrap().inode, blob).unwrap()
     }
 
@@ -274,7 +340,10 @@ impl Machine {
         let mut offset = 0;
 
         while offset < u64::MAX {
-            let page = query(list_extents(&self.state, &ListExtents { revision, span: (offset..u64::MAX).into() }))?;
+            let page = query(list_extents(
+                &self.state,
+                &ListExtents { revision, span: (offset..u64::MAX).into() },
+            ))?;
             assert!(page.end > offset && page.extents.len() <= crate::limit::EXTENTS_PAGE_MAX);
             extents.extend(page.extents);
             offset = page.end;
@@ -285,7 +354,11 @@ impl Machine {
 
     /// Returns the extents of a revision as (blob, offset in the blob, length).
     pub fn extents(&self, revision: Revision) -> Result<Vec<(BlobNumber, u64, u64)>, Refusal> {
-        Ok(self.all_extents(revision)?.iter().map(|extent| (extent.blob, extent.from, extent.length)).collect())
+        Ok(self
+            .all_extents(revision)?
+            .iter()
+            .map(|extent| (extent.blob, extent.from, extent.length))
+            .collect())
     }
 
     /// Returns the origin of each byte of a revision, and checks that its blobs can be located.
@@ -330,12 +403,17 @@ impl Machine {
 
     /// Returns the files and versions that can be restored.
     pub fn deleted_files(&self) -> Vec<FileInfo> {
-        let file = |item: DeletedFile| if let ListEntry::File(info) = item.entry { Some(info) } else { None };
+        let file = |item: DeletedFile| {
+            if let ListEntry::File(info) = item.entry { Some(info) } else { None }
+        };
         self.deleted("", 1000).into_iter().filter_map(file).collect()
     }
 
     /// Returns the names in the trash, each followed by the reason for its removal.
     pub fn trash(&self) -> Vec<String> {
-        self.deleted("", 1000).iter().map(|item| format!("{} {}", item.entry.text(), item.reason)).collect()
+        self.deleted("", 1000)
+            .iter()
+            .map(|item| format!("{} {}", item.entry.text(), item.reason))
+            .collect()
     }
 }

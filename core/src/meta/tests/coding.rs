@@ -11,12 +11,12 @@ use crate::health::Problem;
 use crate::limit::OLD_CLIENT_KEPT_MS;
 use crate::location::Location;
 use crate::repair::{
-    Balancer, ChunkFacts, ClusterView, CodingProgress, Converter, GroupFacts, KnownNodes, OrderLeases, ScanRange,
-    assess, needs_six_hosts, plan,
+    Balancer, ChunkFacts, ClusterView, CodingProgress, Converter, GroupFacts, KnownNodes,
+    OrderLeases, ScanRange, assess, needs_six_hosts, plan,
 };
 use crate::wire::membership::{
-    CheckInventory, CheckedInventory, CopyOrder, CopyReason, InventoryRecord, OrderMark, OrderOutcome, OrderTask,
-    Receipt,
+    CheckInventory, CheckedInventory, CopyOrder, CopyReason, InventoryRecord, OrderMark,
+    OrderOutcome, OrderTask, Receipt,
 };
 use std::ops::Range;
 use std::time::Duration;
@@ -93,7 +93,8 @@ impl Leader {
     }
 
     fn groups(&self) -> Vec<GroupFacts> {
-        group_facts(&self.machine.state, &[0, 1].map(|index| (self.blob, GroupIndex(index)))).unwrap()
+        group_facts(&self.machine.state, &[0, 1].map(|index| (self.blob, GroupIndex(index))))
+            .unwrap()
     }
 
     fn stages(&self) -> Vec<Option<CodingStage>> {
@@ -111,8 +112,10 @@ impl Leader {
 
     /// Returns the live nodes that hold a valid replica of the chunk.
     fn holders(&self, chunk: &ChunkFacts) -> Vec<u64> {
-        let live_replicas =
-            chunk.copies.iter().filter(|replica| replica.counts && !self.dead.contains(&replica.node.0));
+        let live_replicas = chunk
+            .copies
+            .iter()
+            .filter(|replica| replica.counts && !self.dead.contains(&replica.node.0));
         live_replicas.map(|replica| replica.node.0).collect()
     }
 
@@ -124,8 +127,9 @@ impl Leader {
     /// Returns the smallest margin of any data chunk, or `None` if a chunk is lost.
     fn margin(&self) -> Option<Margin> {
         let nodes = self.nodes();
-        let domains_if_live =
-            |node: NodeId| if self.dead.contains(&node.0) { None } else { Some(nodes[&node].domains) };
+        let domains_if_live = |node: NodeId| {
+            if self.dead.contains(&node.0) { None } else { Some(nodes[&node].domains) }
+        };
 
         let mut margins = Vec::new();
         for group in self.groups() {
@@ -183,7 +187,8 @@ impl Leader {
         balancer.observe(&nodes, &settings, &leases, now);
 
         // Plan repairs, coding and rebalancing.
-        let repair_candidates: Vec<_> = groups.iter().map(|group| (group.clone(), Duration::ZERO)).collect();
+        let repair_candidates: Vec<_> =
+            groups.iter().map(|group| (group.clone(), Duration::ZERO)).collect();
         let mut orders = plan(&repair_candidates, &view, &mut leases).orders;
         orders.extend(self.converter.plan(&groups, None, &view, &mut leases, &mut balancer));
         if self.rebalances {
@@ -227,8 +232,11 @@ impl Leader {
 
         let outcome = match *task {
             OrderTask::Encode { .. } => {
-                let shape = GroupShape::of((CHUNKS * CHUNK).into(), CHUNK.try_into().unwrap(), group);
-                let checksums = (0..shape.parity_chunks()).map(|slot| self.computed(node, group.chunk(slot))).collect();
+                let shape =
+                    GroupShape::of((CHUNKS * CHUNK).into(), CHUNK.try_into().unwrap(), group);
+                let checksums = (0..shape.parity_chunks())
+                    .map(|slot| self.computed(node, group.chunk(slot)))
+                    .collect();
                 return self.converter.handle_encoded((self.blob, group.data()), node, checksums);
             }
             OrderTask::Rebuild { checksum, .. } if checksum != self.computed(node, chunk.index) => {
@@ -240,16 +248,25 @@ impl Leader {
             | OrderTask::Verify { checksum, .. } => OrderOutcome::Done { read_back: checksum },
         };
 
-        let receipt = Receipt { mark: OrderMark { term: 1, index: 1 }, chunk, epoch, copy, outcome };
+        let receipt =
+            Receipt { mark: OrderMark { term: 1, index: 1 }, chunk, epoch, copy, outcome };
         record(&mut self.machine, node.0, vec![receipt]);
     }
 
     /// Asks for permission to delete a node's replicas, and returns how many it may delete.
     fn delete(&mut self, node: u64, records: Vec<InventoryRecord>) -> usize {
         let nodes = self.nodes();
-        let alive = nodes.iter().filter(|(_, facts)| facts.is_in_service()).map(|(node, _)| *node).collect();
-        let command =
-            UncountCopies { node: NodeId(node), incarnation: nodes[&NodeId(node)].incarnation, records, alive };
+        let alive = nodes
+            .iter()
+            .filter(|(_, facts)| facts.is_in_service())
+            .map(|(node, _)| *node)
+            .collect();
+        let command = UncountCopies {
+            node: NodeId(node),
+            incarnation: nodes[&NodeId(node)].incarnation,
+            records,
+            alive,
+        };
 
         let outcome = if needs_six_hosts(&nodes) {
             self.machine.apply(UncountSpreadCopies(command))
@@ -304,8 +321,11 @@ impl Leader {
 
     /// Applies a coding step to both groups, bypassing the converter.
     fn advance(&mut self, step: CodingStep) {
-        let steps = Vec::from_iter((0..2).map(|index| ((self.blob, GroupIndex(index)), step.clone())));
-        self.machine.apply(AdvanceCoding { steps, alive: self.nodes().into_keys().collect() }).unwrap();
+        let steps =
+            Vec::from_iter((0..2).map(|index| ((self.blob, GroupIndex(index)), step.clone())));
+        self.machine
+            .apply(AdvanceCoding { steps, alive: self.nodes().into_keys().collect() })
+            .unwrap();
     }
 }
 
@@ -317,7 +337,10 @@ fn stored(chunk: &ChunkFacts) -> InventoryRecord {
 fn a_file_is_coded_and_gets_its_copies_back() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
-    assert_eq!(counters(&leader.machine.state).unwrap().coding.coded_bytes, u64::from(CHUNKS * CHUNK));
+    assert_eq!(
+        counters(&leader.machine.state).unwrap().coding.coded_bytes,
+        u64::from(CHUNKS * CHUNK)
+    );
     consistency::check(&leader.machine.state);
 
     leader.set("erasure=0");
@@ -329,7 +352,10 @@ fn a_file_is_coded_and_gets_its_copies_back() {
 
 #[test]
 fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
-    let mut leader = Leader { makes_backups: false, ..Leader::on(on_hosts(&["a", "a", "a", "b", "b", "c", "c"])) };
+    let mut leader = Leader {
+        makes_backups: false,
+        ..Leader::on(on_hosts(&["a", "a", "a", "b", "b", "c", "c"]))
+    };
     leader.run();
     let replicas_before = leader.copies();
     leader.delete_all();
@@ -354,7 +380,9 @@ fn a_copy_goes_only_if_all_shards_keep_a_disk_of_their_own() {
 fn a_copy_stays_while_another_shard_is_on_a_dead_disk() {
     let mut leader = Leader::coded(&["a", "a", "b", "b", "c", "c", "d"]);
     let chunks = leader.chunks();
-    let spare_node = (1..=7).find(|node| chunks[..6].iter().all(|shard| leader.holders(shard) != [*node])).unwrap();
+    let spare_node = (1..=7)
+        .find(|node| chunks[..6].iter().all(|shard| leader.holders(shard) != [*node]))
+        .unwrap();
     leader.copy(&chunks[0], spare_node, false);
 
     leader.dead = leader.holders(&chunks[1]);
@@ -378,7 +406,9 @@ fn six_hosts_get_one_shard_each() {
 
 #[test]
 fn two_zones_keep_their_copies_and_three_get_two_shards_each() {
-    for (zones, stage) in [(&[1, 1, 1, 2, 2, 2][..], None), (&[1, 1, 1, 1, 2, 2, 3, 3], Some(CodingStage::Coded))] {
+    for (zones, stage) in
+        [(&[1, 1, 1, 2, 2, 2][..], None), (&[1, 1, 1, 1, 2, 2, 3, 3], Some(CodingStage::Coded))]
+    {
         let mut machine = Machine::with_nodes(0);
         for (node, zone) in (1..).zip(zones) {
             join_at(
@@ -393,7 +423,8 @@ fn two_zones_keep_their_copies_and_three_get_two_shards_each() {
         assert_eq!(leader.stages(), [stage; 2], "{zones:?}");
 
         // A coded file survives the loss of zone 1.
-        leader.dead = (1..).zip(zones).filter(|(_, zone)| **zone == 1).map(|(node, _)| node).collect();
+        leader.dead =
+            (1..).zip(zones).filter(|(_, zone)| **zone == 1).map(|(node, _)| node).collect();
         assert!(stage.is_none() || leader.margin().is_some());
     }
 }
@@ -416,7 +447,10 @@ fn a_drain_moves_each_shard_once() {
     leader.run();
 
     leader.dead = vec![1];
-    assert_eq!((leader.margin(), counters(&leader.machine.state).unwrap().copies_made), (WHOLE, copies_before + 5));
+    assert_eq!(
+        (leader.margin(), counters(&leader.machine.state).unwrap().copies_made),
+        (WHOLE, copies_before + 5)
+    );
 }
 
 /// Returns a cluster with stripes on six hosts, and an empty seventh host that the leader avoids.
@@ -464,7 +498,10 @@ fn the_only_host_of_a_new_zone_gets_one_shard_of_each_stripe() {
     }
 
     leader.run();
-    assert_eq!((leader.copies(), counters(&leader.machine.state).unwrap().copies_made), (30, copies_before + 5));
+    assert_eq!(
+        (leader.copies(), counters(&leader.machine.state).unwrap().copies_made),
+        (30, copies_before + 5)
+    );
 }
 
 #[test]
@@ -481,7 +518,10 @@ fn wrong_parity_of_one_host_is_never_relied_on() {
             .filter(|facts| facts.coding.stage == CodingStage::Coded)
         {
             let mut shards = facts.stripes.iter().flat_map(|stripe| &stripe.shards);
-            assert!(shards.all(|shard| shard.checksum == checksum(shard.chunk.index.0, 0)), "host {host} lies");
+            assert!(
+                shards.all(|shard| shard.checksum == checksum(shard.chunk.index.0, 0)),
+                "host {host} lies"
+            );
         }
         disagreements += counters(&leader.machine.state).unwrap().coding.disagreements;
     }
@@ -497,7 +537,8 @@ fn parity_that_only_its_own_host_has_confirmed_is_not_enough() {
         leader.round();
     }
 
-    // Report all shards through the other node on the encoder's host. The pairs are 1-2, 3-4 and 5-6.
+    // Report all shards through the other node on the encoder's host. The pairs are 1-2, 3-4 and
+    // 5-6.
     let group = leader.groups().remove(1);
     let facts = group.coding().unwrap();
     let neighbour = NodeId(((facts.coding.encoder.0 - 1) ^ 1) + 1);
@@ -560,7 +601,11 @@ fn a_chunk_is_lost_only_below_four_shards() {
     assert_eq!(leader.margin(), Some(Margin { disks: 0, hosts: 0 }));
 
     for (node, host) in [(7, "a"), (8, "b")] {
-        join_at(&mut leader.machine, node, Location { host: host.to_owned(), ..Location::default() });
+        join_at(
+            &mut leader.machine,
+            node,
+            Location { host: host.to_owned(), ..Location::default() },
+        );
     }
     leader.run();
     assert_eq!((leader.copies(), leader.margin()), (30, WHOLE));
@@ -639,7 +684,11 @@ fn whatever_holds_coding_back_is_a_problem() {
         (&THREE_HOSTS, |_| {}, None),
         (&["a", "a", "a", "b", "b", "c"], |_| {}, Some(CodingObstacle::Disks)),
         (&THREE_HOSTS, |leader| leader.dead.push(4), Some(CodingObstacle::Space)),
-        (&THREE_HOSTS, |leader| leader.set("rebalance_mib_per_s=0"), Some(CodingObstacle::NoBudget)),
+        (
+            &THREE_HOSTS,
+            |leader| leader.set("rebalance_mib_per_s=0"),
+            Some(CodingObstacle::NoBudget),
+        ),
         (
             &THREE_HOSTS,
             |leader| leader.machine.apply(RecordOldClient { name: "alice".to_owned() }).unwrap(),
@@ -651,7 +700,10 @@ fn whatever_holds_coding_back_is_a_problem() {
         let mut leader = Leader::on(on_hosts(hosts));
         change(&mut leader);
         leader.run();
-        assert_eq!(leader.converter.problems(), Vec::from_iter(obstacle.map(Problem::CodingHeldBack)));
+        assert_eq!(
+            leader.converter.problems(),
+            Vec::from_iter(obstacle.map(Problem::CodingHeldBack))
+        );
         assert_eq!(leader.stages()[0].is_none(), obstacle.is_some(), "{obstacle:?}");
     }
 }
@@ -661,8 +713,14 @@ fn both_nodes_of_a_disagreement_are_named_for_a_day() {
     let mut leader = Leader { lying_host: Some("a"), ..Leader::on(on_hosts(&THREE_HOSTS)) };
     leader.run();
     let problems = leader.converter.problems();
-    let hosts = problems.iter().flat_map(Problem::storage_nodes).map(|node| THREE_HOSTS[node.0 as usize - 1]);
-    assert!(hosts.clone().any(|host| host == "a") && hosts.clone().any(|host| host != "a"), "{problems:?}");
+    let hosts = problems
+        .iter()
+        .flat_map(Problem::storage_nodes)
+        .map(|node| THREE_HOSTS[node.0 as usize - 1]);
+    assert!(
+        hosts.clone().any(|host| host == "a") && hosts.clone().any(|host| host != "a"),
+        "{problems:?}"
+    );
 
     leader.lying_host = None;
     leader.run();
@@ -680,19 +738,25 @@ fn backups_come_sooner_only_until_one_has_the_parity() {
     leader.makes_backups = true;
     leader.dead = vec![4];
     leader.run();
-    assert_eq!((leader.stages(), leader.converter.awaits_backup()), (vec![Some(CodingStage::Building); 2], false));
+    assert_eq!(
+        (leader.stages(), leader.converter.awaits_backup()),
+        (vec![Some(CodingStage::Building); 2], false)
+    );
 }
 
 #[test]
 fn a_file_that_can_be_decoded_is_not_given_up() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     let file = leader.machine.stat("f").unwrap();
-    let request =
-        GiveUp { reference: ReferenceId::Version(file.inode, file.commit), lost: (leader.blob, GroupIndex(0)) };
+    let request = GiveUp {
+        reference: ReferenceId::Version(file.inode, file.commit),
+        lost: (leader.blob, GroupIndex(0)),
+    };
 
     for (present_nodes, is_lost) in [(&[3, 4, 5, 6][..], false), (&[4, 5, 6], true)] {
-        let outcome =
-            leader.machine.once(AbandonReference { request, present: ids(present_nodes).into_iter().collect() });
+        let outcome = leader
+            .machine
+            .once(AbandonReference { request, present: ids(present_nodes).into_iter().collect() });
         assert_eq!(outcome.unwrap().fate != ReferenceFate::NotLost, is_lost);
     }
 }
@@ -701,7 +765,11 @@ fn a_file_that_can_be_decoded_is_not_given_up() {
 fn a_stripe_that_has_begun_to_move_is_spread_over_six_hosts() {
     let mut leader = Leader::coded(&THREE_HOSTS);
     for (node, host) in [(7, "d"), (8, "e"), (9, "f")] {
-        join_at(&mut leader.machine, node, Location { host: host.to_owned(), ..Location::default() });
+        join_at(
+            &mut leader.machine,
+            node,
+            Location { host: host.to_owned(), ..Location::default() },
+        );
     }
 
     // Copy the first shard of each stripe to a new host.
@@ -723,14 +791,19 @@ fn copies_on_one_host_do_not_replace_parity() {
     }
 
     leader.dead = vec![4, 5, 6, 7];
-    let parity = Vec::from_iter(leader.chunks().iter().filter(|chunk| chunk.is_parity()).map(stored));
+    let parity =
+        Vec::from_iter(leader.chunks().iter().filter(|chunk| chunk.is_parity()).map(stored));
     assert!((1..=7).all(|node| leader.delete(node, parity.clone()) == 0));
 }
 
 #[test]
 fn a_disk_in_a_second_rack_does_not_degrade_stripes() {
     let mut leader = Leader::coded(&THREE_HOSTS);
-    join_at(&mut leader.machine, 7, Location { rack: "new".to_owned(), host: "d".to_owned(), ..Location::default() });
+    join_at(
+        &mut leader.machine,
+        7,
+        Location { rack: "new".to_owned(), host: "d".to_owned(), ..Location::default() },
+    );
     leader.dead = vec![1];
     leader.run();
 

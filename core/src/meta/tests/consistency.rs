@@ -61,8 +61,11 @@ struct Tables {
 
 /// Panics unless the state is consistent.
 pub fn check(state: &Memory) {
-    let records: Vec<_> =
-        state.pairs.iter().map(|(key, value)| inspect::record(key, value).unwrap().unwrap()).collect();
+    let records: Vec<_> = state
+        .pairs
+        .iter()
+        .map(|(key, value)| inspect::record(key, value).unwrap().unwrap())
+        .collect();
     access::check(&records);
     snapshot::check(&records);
 
@@ -90,7 +93,9 @@ impl Tables {
                 StateRecord::Entry(key, target) => tables.entries.extend([(key, target)]),
                 StateRecord::Inode(id, record) => tables.inodes.extend([(id, record)]),
                 StateRecord::Link(key, ()) => tables.links.extend([key]),
-                StateRecord::InodeReservation((_, first), record) => tables.reservations.extend([(first, record)]),
+                StateRecord::InodeReservation((_, first), record) => {
+                    tables.reservations.extend([(first, record)])
+                }
                 StateRecord::Extent(key, extent) => tables.extents.extend([(key, extent)]),
                 StateRecord::Range(key, count) => tables.ranges.extend([(key, count)]),
                 StateRecord::Share(key, share) => tables.shares.extend([(key, share)]),
@@ -109,7 +114,9 @@ impl Tables {
                     tables.open_uploads.entry(name).or_default().push(blob)
                 }
                 StateRecord::Abandoned(number, blob) => tables.abandoned.extend([(number, blob)]),
-                StateRecord::Freed(_, freed) => assert_eq!(tables.freed.insert(freed.blob.number, freed), None),
+                StateRecord::Freed(_, freed) => {
+                    assert_eq!(tables.freed.insert(freed.blob.number, freed), None)
+                }
                 StateRecord::Group(group, record) => {
                     tables.groups.push(group);
                     if record.coding.is_some() {
@@ -117,16 +124,21 @@ impl Tables {
                     }
                     tables.chunks += u64::from(record.known().count());
                 }
-                StateRecord::PlacedOn((.., group), ()) | StateRecord::RepairNeed((_, group), ()) => {
+                StateRecord::PlacedOn((.., group), ())
+                | StateRecord::RepairNeed((_, group), ()) => {
                     tables.indexed.insert(group);
                 }
-                StateRecord::Request(request, record) => tables.requests.extend([(request, record.at)]),
+                StateRecord::Request(request, record) => {
+                    tables.requests.extend([(request, record.at)])
+                }
                 StateRecord::PastUse((blob, ..), ()) => tables.past_blobs.extend([blob]),
                 StateRecord::Session(id, record) => tables.sessions.extend([(id, record)]),
                 StateRecord::Claims(inode, claims) => tables.claims.extend([(inode, claims)]),
                 StateRecord::ClaimedBy(key, ()) => tables.claimed_by.extend([key]),
                 StateRecord::LostClaim(key, ()) => tables.lost_claims.extend([key]),
-                StateRecord::Usage(directory, usage) => tables.sums.trees.extend([(directory, usage)]),
+                StateRecord::Usage(directory, usage) => {
+                    tables.sums.trees.extend([(directory, usage)])
+                }
                 StateRecord::Subdirectory(key, ()) => tables.sums.subdirectories.extend([key]),
                 StateRecord::Quota(directory, quota) => tables.quotas.extend([(directory, quota)]),
                 StateRecord::Charge(directory, record) => {
@@ -134,11 +146,15 @@ impl Tables {
                     tables.first_trash.insert(directory, record.first_trash);
                 }
                 StateRecord::TrashBelow(key, item) => tables.sums.trash_below.extend([(key, item)]),
-                StateRecord::ExcessTrash(directory, ()) => tables.sums.excess_trash.extend([directory]),
+                StateRecord::ExcessTrash(directory, ()) => {
+                    tables.sums.excess_trash.extend([directory])
+                }
                 StateRecord::Allotment((user, Resource::UnreportedBytes), bytes) => {
                     tables.sums.unreported.extend([(user, bytes)])
                 }
-                StateRecord::RequestOrder(number, request) => tables.request_order.push((number, request)),
+                StateRecord::RequestOrder(number, request) => {
+                    tables.request_order.push((number, request))
+                }
                 other => tables.objects.add(other),
             }
         }
@@ -158,8 +174,9 @@ impl Tables {
 
             // The inode stores its first name, and the links table stores the others.
             let other_links = self.links.iter().filter(|(inode, ..)| inode == id);
-            let mut names: Vec<_> =
-                other_links.map(|(_, directory, component)| (*directory, component.clone())).collect();
+            let mut names: Vec<_> = other_links
+                .map(|(_, directory, component)| (*directory, component.clone()))
+                .collect();
             extra_links += names.len();
             names.push((first.directory, first.component.clone()));
             assert_eq!(names.len(), *count as usize, "the links of inode {id}");
@@ -169,7 +186,10 @@ impl Tables {
                     InodeBody::File(..) => (component, EntryTarget::File(*id)),
                     InodeBody::Directory(_) => {
                         // A directory's key ends with a slash, and no file may have the same name.
-                        assert!(*count == 1 && !self.entries.contains_key(&(directory, component.clone())));
+                        assert!(
+                            *count == 1
+                                && !self.entries.contains_key(&(directory, component.clone()))
+                        );
                         (NameBytes::concat(&[&component, b"/"]), EntryTarget::Directory(*id))
                     }
                 };
@@ -191,14 +211,22 @@ impl Tables {
             let mut entries = 0;
             let mut subdirectories = 0;
 
-            for ((_, component), target) in self.entries.iter().filter(|((directory, _), _)| directory == id) {
+            for ((_, component), target) in
+                self.entries.iter().filter(|((directory, _), _)| directory == id)
+            {
                 let (child_id, child) = self.inodes.get_key_value(&target.inode()).unwrap();
 
-                // The directory's bounds on path length and depth must cover all paths through this child.
+                // The directory's bounds on path length and depth must cover all paths through this
+                // child.
                 let length_below = child.directory().map_or(0, |inner| usize::from(inner.longest));
-                let length =
-                    if length_below > 0 { component.len() + length_below } else { component.without_slash().len() };
-                assert!(length <= state.longest.into() && usize::from(state.longest) <= NAME_BYTES_MAX);
+                let length = if length_below > 0 {
+                    component.len() + length_below
+                } else {
+                    component.without_slash().len()
+                };
+                assert!(
+                    length <= state.longest.into() && usize::from(state.longest) <= NAME_BYTES_MAX
+                );
                 let depth = child.directory().map_or(0, |inner| inner.deepest);
                 assert!(depth < state.deepest && usize::from(state.deepest) <= DEPTH_MAX);
 
@@ -210,18 +238,25 @@ impl Tables {
                 reachable_entries += 1;
             }
 
-            assert_eq!((state.entries, state.subdirectories), (entries, subdirectories), "directory {id}");
+            assert_eq!(
+                (state.entries, state.subdirectories),
+                (entries, subdirectories),
+                "directory {id}"
+            );
             assert!(state.is_kept || state.entries > 0, "directory {id} should be gone");
         }
 
         assert_eq!(reachable_entries, self.entries.len());
     }
 
-    /// Checks that claims belong to sessions and never conflict, and that each held file has a claim.
+    /// Checks that claims belong to sessions and never conflict, and that each held file has a
+    /// claim.
     fn check_sessions(&self) {
         assert_eq!(self.counters.sessions, self.sessions.len() as u64);
-        let expected_index =
-            self.claims.iter().flat_map(|(inode, claims)| claims.0.keys().map(|session| (*session, *inode)));
+        let expected_index = self
+            .claims
+            .iter()
+            .flat_map(|(inode, claims)| claims.0.keys().map(|session| (*session, *inode)));
         assert_eq!(self.claimed_by, expected_index.collect());
         assert!(self.lost_claims.is_disjoint(&self.claimed_by));
         assert!(self.lost_claims.iter().all(|(session, _)| self.sessions.contains_key(session)));
@@ -229,19 +264,28 @@ impl Tables {
         // Recount each session's files and locks. A claim without locks counts as one lock.
         for (id, session) in &self.sessions {
             let files = self.claimed_by.union(&self.lost_claims).filter(|(owner, _)| owner == id);
-            let locks = |(_, inode): &(SessionId, InodeId)| Some(self.claims.get(inode)?.0.get(id)?.len() as u64);
+            let locks = |(_, inode): &(SessionId, InodeId)| {
+                Some(self.claims.get(inode)?.0.get(id)?.len() as u64)
+            };
             assert_eq!(session.files as usize, files.clone().count());
-            assert_eq!(session.locks, files.map(|claim| locks(claim).unwrap_or(0).max(1)).sum::<u64>());
+            assert_eq!(
+                session.locks,
+                files.map(|claim| locks(claim).unwrap_or(0).max(1)).sum::<u64>()
+            );
         }
 
         for claims in self.claims.values() {
-            assert!(!claims.0.is_empty() && claims.0.keys().all(|session| self.sessions.contains_key(session)));
+            assert!(
+                !claims.0.is_empty()
+                    && claims.0.keys().all(|session| self.sessions.contains_key(session))
+            );
             for (session, locks) in &claims.0 {
                 assert!(locks.iter().all(|lock| claims.conflict(Some(*session), lock).is_none()));
             }
         }
 
-        let mut held_files = self.inodes.iter().filter(|(_, file)| matches!(file.place, InodePlace::Held(_)));
+        let mut held_files =
+            self.inodes.iter().filter(|(_, file)| matches!(file.place, InodePlace::Held(_)));
         assert!(held_files.all(|(id, _)| self.claims.contains_key(id)));
     }
 
@@ -250,29 +294,38 @@ impl Tables {
         // Each removed inode points to its own trash item.
         for (id, record) in &self.inodes {
             let InodePlace::Trash(key) = record.place else { continue };
-            assert!(matches!(self.trash[&key].item, TrashItem::Entry(target) if target.inode() == *id));
+            assert!(
+                matches!(self.trash[&key].item, TrashItem::Entry(target) if target.inode() == *id)
+            );
             assert!(record.directory().is_none_or(|state| state.entries == 0));
         }
 
         // The items that are not removed names match the old versions and the changes.
-        let items = self.trash.iter().filter(|(_, record)| !matches!(record.item, TrashItem::Entry(_)));
+        let items =
+            self.trash.iter().filter(|(_, record)| !matches!(record.item, TrashItem::Entry(_)));
         let items: BTreeMap<_, _> = items.map(|(key, record)| (*key, record.item)).collect();
         let version_items = self.old_versions.iter().map(|(&(inode, created), old)| {
             assert_eq!(old.version.created, created);
             (old.trash, TrashItem::Version(VersionId { inode, created }))
         });
-        let change_items = self.changes.iter().map(|(id, change)| (change.trash, TrashItem::Change(*id)));
+        let change_items =
+            self.changes.iter().map(|(id, change)| (change.trash, TrashItem::Change(*id)));
         assert_eq!(items, version_items.chain(change_items).collect());
 
         // Rebuild the indexes by revision and by removed name.
-        let revisions = self.old_versions.iter().map(|(key, old)| (key.0, old.version.commit, Reverse(key.1)));
+        let revisions =
+            self.old_versions.iter().map(|(key, old)| (key.0, old.version.commit, Reverse(key.1)));
         assert_eq!(self.old_revisions, revisions.collect());
-        let removed_names = self.trash.iter().filter_map(|(key, record)| Some((record.listed_as(*key)?, key.at)));
+        let removed_names =
+            self.trash.iter().filter_map(|(key, record)| Some((record.listed_as(*key)?, key.at)));
         assert_eq!(self.removed, removed_names.collect());
 
         for (key, record) in &self.trash {
             assert!(key.number < self.counters.next_trash && key.at <= self.counters.time);
-            assert!(key.at >= self.counters.first_in_trash[key.retention as usize], "{key:?} would never expire");
+            assert!(
+                key.at >= self.counters.first_in_trash[key.retention as usize],
+                "{key:?} would never expire"
+            );
             assert!(key.retention != Retention::Grace || record.origin.is_some());
         }
     }
@@ -304,8 +357,10 @@ impl Tables {
             };
 
             let data = (0..group_count).map(|index| (*number, GroupIndex(index)));
-            let parity =
-                data.clone().filter(|group| self.coded.contains(group)).map(|(_, index)| (*number, index.parity()));
+            let parity = data
+                .clone()
+                .filter(|group| self.coded.contains(group))
+                .map(|(_, index)| (*number, index.parity()));
             groups.extend(data.chain(parity));
         }
 
@@ -334,15 +389,25 @@ impl Tables {
         };
         let counters = &self.counters;
 
-        assert_eq!(counters.files, sizes(|place| matches!(place, InodePlace::Linked { .. })).count() as u64);
-        let file_sizes = sizes(|place| matches!(place, InodePlace::Linked { .. } | InodePlace::Kept(_)));
+        assert_eq!(
+            counters.files,
+            sizes(|place| matches!(place, InodePlace::Linked { .. })).count() as u64
+        );
+        let file_sizes =
+            sizes(|place| matches!(place, InodePlace::Linked { .. } | InodePlace::Kept(_)));
         assert_eq!(counters.file_bytes, file_sizes.sum::<u64>());
 
         let old_version_bytes = self.old_versions.values().map(|old| old.version.removed_bytes());
-        let removed_files =
-            self.inodes.values().filter(|record| matches!(record.place, InodePlace::Trash(_) | InodePlace::Held(_)));
-        let removed_file_bytes = removed_files.filter_map(|record| Some(record.version()?.removed_bytes()));
-        assert_eq!(counters.removed_bytes, removed_file_bytes.chain(old_version_bytes).sum::<u64>());
+        let removed_files = self
+            .inodes
+            .values()
+            .filter(|record| matches!(record.place, InodePlace::Trash(_) | InodePlace::Held(_)));
+        let removed_file_bytes =
+            removed_files.filter_map(|record| Some(record.version()?.removed_bytes()));
+        assert_eq!(
+            counters.removed_bytes,
+            removed_file_bytes.chain(old_version_bytes).sum::<u64>()
+        );
 
         assert_eq!(counters.freed_bytes, self.freed.values().map(|freed| freed.bytes).sum::<u64>());
         assert_eq!(counters.chunks, self.chunks);
@@ -352,7 +417,11 @@ impl Tables {
         for (first, reservation) in &self.reservations {
             for (id, _) in self.inodes.range(*first..InodeId(first.0 + RESERVED_INODES)) {
                 let position = id.0 - first.0;
-                assert_eq!(reservation.used[position as usize / 64] >> (position % 64) & 1, 1, "inode {id}");
+                assert_eq!(
+                    reservation.used[position as usize / 64] >> (position % 64) & 1,
+                    1,
+                    "inode {id}"
+                );
             }
         }
     }
@@ -362,13 +431,20 @@ impl Tables {
         let bounds = REQUEST_ORDER.bounds(state).unwrap();
         assert!(self.request_order.iter().map(|(number, _)| *number).eq(bounds.first..bounds.next));
 
-        let times: Vec<ClusterTime> = self.request_order.iter().map(|(_, request)| self.requests[request]).collect();
+        let times: Vec<ClusterTime> =
+            self.request_order.iter().map(|(_, request)| self.requests[request]).collect();
         assert!(times.is_sorted() && times.len() == self.requests.len());
         assert_eq!(times.first().copied(), self.counters.oldest_request);
 
         // The counter is an estimate, which may be up to 32 bytes too high for each request.
-        let rows = state.pairs.iter().filter(|(key, _)| [REQUESTS.number(), REQUEST_ORDER.number()].contains(&key[0]));
+        let rows = state
+            .pairs
+            .iter()
+            .filter(|(key, _)| [REQUESTS.number(), REQUEST_ORDER.number()].contains(&key[0]));
         let stored_bytes = rows.map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
-        assert!((stored_bytes..=stored_bytes + 32 * times.len() as u64).contains(&self.counters.request_bytes));
+        assert!(
+            (stored_bytes..=stored_bytes + 32 * times.len() as u64)
+                .contains(&self.counters.request_bytes)
+        );
     }
 }

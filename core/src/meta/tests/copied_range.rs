@@ -42,7 +42,8 @@ fn a_blob_that_a_file_has_already_counts_once_and_is_freed_with_it() {
 fn a_copied_range_gets_the_redundancy_of_its_new_file() {
     let (mut machine, file) = with_file();
     let source = machine.send(whole("b", Expect::Absent, 10)).unwrap();
-    let copies = |machine: &Machine| BLOBS.referred(&machine.state, source.blob.unwrap()).unwrap().copies();
+    let copies =
+        |machine: &Machine| BLOBS.referred(&machine.state, source.blob.unwrap()).unwrap().copies();
 
     let lower = SetReplication { target: by_name("b"), copies: Some(1) };
     machine.once(lower.clone()).unwrap();
@@ -59,8 +60,14 @@ fn ranges_cannot_multiply_extents_beyond_the_limit() {
     let source = machine.send(write(&source, 1..2)).unwrap();
 
     // Each copied range covers three extents of the source.
-    let range = |number| EditedRange { span: (3 * number..3 * number + 3).into(), source: RangeSource::Base(0) };
+    let range = |number| EditedRange {
+        span: (3 * number..3 * number + 3).into(),
+        source: RangeSource::Base(0),
+    };
     let count = COMMIT_EXTENTS_MAX as u64 / 3 + 1;
-    let commit = Commit { ranges: (0..count).map(range).collect(), ..copy_range(&source, 0, &source, 0..3 * count) };
+    let commit = Commit {
+        ranges: (0..count).map(range).collect(),
+        ..copy_range(&source, 0, &source, 0..3 * count)
+    };
     assert_eq!(machine.send(commit), Err(Refusal::TooLarge));
 }

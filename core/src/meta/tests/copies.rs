@@ -25,7 +25,8 @@ fn every_chunk_is_listed_with_the_copies_that_count() {
     let first = machine.upload_blob("a", 2);
     let second = machine.open(1, "b");
     let mut request = allocate_request(second, 1, 0, 2);
-    request.reports = vec![report(0, 1, vec![chunk(3, CHUNK, 5, &[2, 3]), chunk(4, CHUNK, 5, &[1, 3])])];
+    request.reports =
+        vec![report(0, 1, vec![chunk(3, CHUNK, 5, &[2, 3]), chunk(4, CHUNK, 5, &[1, 3])])];
     machine.allocate(request, &[1, 2, 3]).unwrap();
 
     let known_chunk = |blob, index: u32, content, holders: &[u64]| KnownChunk {
@@ -65,7 +66,8 @@ fn a_page_of_files_at_risk_fits_a_message_however_long_their_names_are() {
     let mut files = 0;
     let mut chunks = 0;
     loop {
-        let page = machine.access().count_copies(request, &std::collections::BTreeMap::new()).unwrap();
+        let page =
+            machine.access().count_copies(request, &std::collections::BTreeMap::new()).unwrap();
         assert!(crate::wire::encode(&page).len() < MESSAGE_BYTES_MAX);
         files += page.files.len();
         chunks += page.totals.chunks as usize;

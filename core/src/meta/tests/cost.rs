@@ -13,7 +13,11 @@ fn touched(machine: &mut Machine, step: impl FnOnce(&mut Machine)) -> usize {
 }
 
 /// Runs a step for each item, and checks that it always touches the same number of keys.
-fn costs_the_same(machine: &mut Machine, items: impl Iterator<Item = u32>, step: impl Fn(&mut Machine, u32)) {
+fn costs_the_same(
+    machine: &mut Machine,
+    items: impl Iterator<Item = u32>,
+    step: impl Fn(&mut Machine, u32),
+) {
     let mut first_cost = None;
     for item in items {
         let cost = touched(machine, |machine| step(machine, item));
@@ -71,7 +75,10 @@ fn freeing_a_file_costs_the_same_after_many_others() {
         machine.upload("a", 1);
         machine.delete_tried_at(number.into(), "a", machine.now).unwrap();
         machine.now += delete_grace_ms();
-        assert_eq!(machine.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }), Ok(true));
+        assert_eq!(
+            machine.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }),
+            Ok(true)
+        );
     };
 
     free(&mut machine, 0);
@@ -84,7 +91,9 @@ fn links_cost_the_same_however_many_a_file_has() {
     let file = machine.upload("original", 1).inode;
     let name = |number| format!("{number:05}");
 
-    costs_the_same(&mut machine, 0..1000, |machine, number| drop(machine.link(file, &name(number)).unwrap()));
+    costs_the_same(&mut machine, 0..1000, |machine, number| {
+        drop(machine.link(file, &name(number)).unwrap())
+    });
     costs_the_same(&mut machine, 0..1000, |machine, number| drop(machine.remove(&name(number))));
 }
 

@@ -32,7 +32,10 @@ fn founded() -> Machine {
 impl Machine {
     /// Returns the caller who holds the key `sender`.
     fn caller_with(&self, sender: u8) -> Caller {
-        let holder = [HOLDERS, USED_KEYS].iter().find_map(|keys| keys.get(&self.state, key(sender)).unwrap()).unwrap();
+        let holder = [HOLDERS, USED_KEYS]
+            .iter()
+            .find_map(|keys| keys.get(&self.state, key(sender)).unwrap())
+            .unwrap();
         Caller::of(holder.role, &holder.name).with_key(key(sender))
     }
 
@@ -42,7 +45,8 @@ impl Machine {
         Once<R>: LogCommand<Outcome = T>,
     {
         let request = self.key(1 << 126 | self.log.len() as u128).of(request);
-        let outcome = self.execute(Entry { caller: self.caller_with(sender), ..self.entry(request) })?;
+        let outcome =
+            self.execute(Entry { caller: self.caller_with(sender), ..self.entry(request) })?;
         Ok(<Once<R>>::outcome(outcome).unwrap())
     }
 
@@ -68,12 +72,17 @@ impl Machine {
     fn bring_in(&mut self, sender: u8, holder: u8, role: InvitedRole, nodes: &[(Role, u8)]) {
         let invitation = holder + 100;
         self.invite_with(sender, invitation, role);
-        self.apply(Enrol { now: WallTime(START.0 + self.now), ..enrolment(invitation, holder, nodes) }).unwrap();
+        self.apply(Enrol {
+            now: WallTime(START.0 + self.now),
+            ..enrolment(invitation, holder, nodes)
+        })
+        .unwrap();
     }
 
     /// Creates an access key for alice with the key `sender`.
     fn access_key_with(&mut self, sender: u8, id: &str) -> Signer {
-        let request = CreateAccessKey { id: id.parse().unwrap(), user: Some("alice".into()), imported: None };
+        let request =
+            CreateAccessKey { id: id.parse().unwrap(), user: Some("alice".into()), imported: None };
         let command = query(self.access().seal_access_key(request, self.log.len() as u64)).unwrap();
         self.once_with(sender, command).unwrap().signer()
     }
@@ -89,16 +98,25 @@ impl Machine {
     }
 
     fn revoke_with(&mut self, sender: u8, revoked_key: u8) {
-        self.once_with(sender, CheckedRevokeKey { key: key(revoked_key), sender: key(sender) }).unwrap();
+        self.once_with(sender, CheckedRevokeKey { key: key(revoked_key), sender: key(sender) })
+            .unwrap();
     }
 
     /// Returns true if the signer's access key is valid.
     fn accepts(&self, signer: &Signer) -> bool {
         let Signer::Key(id, _) = signer else { unreachable!() };
-        let access = Access::of(&self.state, &Caller::Signed { gateway: "gateway/1".into(), signer: signer.clone() });
-        let has_secret = access_key(&self.state, id).is_ok_and(|record| record.info.signer() == *signer);
+        let access = Access::of(
+            &self.state,
+            &Caller::Signed { gateway: "gateway/1".into(), signer: signer.clone() },
+        );
+        let has_secret =
+            access_key(&self.state, id).is_ok_and(|record| record.info.signer() == *signer);
 
-        assert_eq!(access.is_ok(), has_secret, "a gateway gets the secret of exactly the keys that work");
+        assert_eq!(
+            access.is_ok(),
+            has_secret,
+            "a gateway gets the secret of exactly the keys that work"
+        );
         has_secret
     }
 
@@ -106,8 +124,11 @@ impl Machine {
     fn credentials(&self) -> Vec<CredentialInfo> {
         let mut credentials: Vec<CredentialInfo> = Vec::new();
         loop {
-            let request = ListCredentials { after: credentials.last().map(|last| last.credential.id()) };
-            let page = query(self.access().list_credentials(&request, WallTime(START.0 + self.now))).unwrap();
+            let request =
+                ListCredentials { after: credentials.last().map(|last| last.credential.id()) };
+            let page =
+                query(self.access().list_credentials(&request, WallTime(START.0 + self.now)))
+                    .unwrap();
             if page.is_empty() {
                 return credentials;
             }
@@ -116,14 +137,20 @@ impl Machine {
     }
 
     fn state_of(&self, number: u8) -> Option<CredentialState> {
-        let is_match = |info: &CredentialInfo| info.credential.id() == CredentialId::Key(key(number));
+        let is_match =
+            |info: &CredentialInfo| info.credential.id() == CredentialId::Key(key(number));
         self.credentials().into_iter().find(is_match).map(|info| info.state)
     }
 
     /// Plans the revocation of `ancestor` by the key `caller`, and returns each descendant's fate.
     ///
     /// Storage nodes 1, 3 and 5 count as running.
-    fn plan(&self, ancestor: Ancestor, made_since: Option<u64>, caller: u8) -> BTreeMap<String, Fate> {
+    fn plan(
+        &self,
+        ancestor: Ancestor,
+        made_since: Option<u64>,
+        caller: u8,
+    ) -> BTreeMap<String, Fate> {
         let running = [1, 3, 5].map(|node| NodeName::storage(NodeId(node))).into();
         let descent = Descent {
             ancestor,
@@ -142,9 +169,9 @@ impl Machine {
 
 fn short_name(credential: &Credential) -> String {
     match credential {
-        Credential::UserKey(_, holder) | Credential::NodeKey(_, holder) | Credential::HostKey(_, holder) => {
-            holder.to_string()
-        }
+        Credential::UserKey(_, holder)
+        | Credential::NodeKey(_, holder)
+        | Credential::HostKey(_, holder) => holder.to_string(),
         Credential::Issuer { .. } => "issuer".to_owned(),
         Credential::Invitation(info) => format!("invitation for {}", info.role),
         Credential::AccessKey(info) => info.id.to_string(),
@@ -200,8 +227,10 @@ fn long_lists_have_each_credential_once() {
     let count_before = machine.credentials().len();
 
     for number in 0..1500_u128 {
-        let presented =
-            PresentedKey { key: KeyId((number << 110).to_be_bytes()), ..presented(0, Role::Client, "alice") };
+        let presented = PresentedKey {
+            key: KeyId((number << 110).to_be_bytes()),
+            ..presented(0, Role::Client, "alice")
+        };
         machine.apply(RecordKeyUse { presented }).unwrap();
     }
     for number in 0..700 {
@@ -217,7 +246,9 @@ fn long_lists_have_each_credential_once() {
 
     let credentials = machine.credentials();
     assert_eq!(credentials.len(), count_before + 1500 + 2 * 700);
-    assert!(credentials.is_sorted_by(|first, second| first.credential.id() < second.credential.id()));
+    assert!(
+        credentials.is_sorted_by(|first, second| first.credential.id() < second.credential.id())
+    );
 }
 
 #[test]
@@ -243,7 +274,10 @@ fn only_invitations_and_access_keys_end_with_their_maker_unless_a_time_is_given(
     assert_eq!(plan(None), expected.map(|(name, fate, _)| (name.to_owned(), fate)).into());
     assert_eq!(plan(Some(1000)), expected.map(|(name, _, fate)| (name.to_owned(), fate)).into());
     assert_eq!(machine.plan(Ancestor::Key(key(ROOT)), Some(0), 3)["admin ghost"], Fate::OwnKey);
-    assert_eq!(machine.plan(Ancestor::User("carol".into()), None, ROOT)["admin carol"], EndsWithAncestor);
+    assert_eq!(
+        machine.plan(Ancestor::User("carol".into()), None, ROOT)["admin carol"],
+        EndsWithAncestor
+    );
 }
 
 #[test]
@@ -271,12 +305,21 @@ fn an_access_key_ends_with_the_key_and_with_the_user_that_made_it() {
         end(&mut machine);
         assert_eq!((machine.accepts(&stolen_key), machine.accepts(&other_key)), (false, true));
         for user in [None, Some("alice".to_owned())] {
-            let keys = query(machine.access().list_access_keys(&ListAccessKeys { user, after: None })).unwrap();
-            assert_eq!(Vec::from_iter(keys.iter().map(AccessKeyInfo::signer)), std::slice::from_ref(&other_key));
+            let keys =
+                query(machine.access().list_access_keys(&ListAccessKeys { user, after: None }))
+                    .unwrap();
+            assert_eq!(
+                Vec::from_iter(keys.iter().map(AccessKeyInfo::signer)),
+                std::slice::from_ref(&other_key)
+            );
         }
 
         let late_request = AddUser { name: "late".into(), home: None };
-        assert_eq!(machine.once_with(2, late_request), Err(Refusal::Revoked), "its request was on the way");
+        assert_eq!(
+            machine.once_with(2, late_request),
+            Err(Refusal::Revoked),
+            "its request was on the way"
+        );
 
         let recreated_key = machine.access_key_with(ROOT, "stolen");
         assert_eq!((machine.accepts(&stolen_key), machine.accepts(&recreated_key)), (false, true));
@@ -304,7 +347,10 @@ fn the_key_of_a_user_ends_with_its_host_unless_that_leaves_by_itself() {
     machine.bring_in(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
 
     let set_host = |machine: &mut Machine, host: &str| {
-        machine.execute(Entry { caller: machine.caller_with(ROOT), ..machine.entry(SetKeyHost { host: host.into() }) })
+        machine.execute(Entry {
+            caller: machine.caller_with(ROOT),
+            ..machine.entry(SetKeyHost { host: host.into() })
+        })
     };
     assert_eq!(set_host(&mut machine, "elm"), Err(JoinRefusal::UnknownHost.into()));
     set_host(&mut machine, "oak").unwrap();
@@ -315,16 +361,24 @@ fn the_key_of_a_user_ends_with_its_host_unless_that_leaves_by_itself() {
     // If the host removes itself, the key stays valid.
     let mut after_leaving = machine.clone();
     let caller = Caller::Admin("host/oak".into());
-    after_leaving.execute(Entry { caller, ..after_leaving.entry(after_leaving.key(7).of(remove())) }).unwrap();
+    after_leaving
+        .execute(Entry { caller, ..after_leaving.entry(after_leaving.key(7).of(remove())) })
+        .unwrap();
     after_leaving.bring_in(ROOT, 30, InvitedRole::Gateway, &[(Role::Gateway, 31)]);
     after_leaving.once_with(2, remove()).unwrap();
     assert!(after_leaving.accepts(&signer), "the key is not of the next host with that name");
 
     // If an administrator removes the host, the key is revoked with it.
     assert_eq!(machine.once_with(ROOT, remove()), Err(Refusal::OwnKeyOnHost));
-    assert_eq!(machine.plan(Ancestor::Host("oak".into()), None, 2)["admin root"], Fate::EndsWithAncestor);
+    assert_eq!(
+        machine.plan(Ancestor::Host("oak".into()), None, 2)["admin root"],
+        Fate::EndsWithAncestor
+    );
     machine.once_with(2, remove()).unwrap();
-    assert_eq!([ROOT, 2].map(|id| machine.state_of(id).unwrap()), [CredentialState::Revoked, CredentialState::Valid]);
+    assert_eq!(
+        [ROOT, 2].map(|id| machine.state_of(id).unwrap()),
+        [CredentialState::Revoked, CredentialState::Valid]
+    );
     assert!(!machine.accepts(&signer));
 }
 
@@ -337,12 +391,20 @@ fn a_key_is_listed_at_its_first_use_but_is_not_renewed_and_keeps_its_name() {
     assert_eq!(query(judge_key(&machine.state, &new_key)), Ok(KeyVerdict::Listed));
 
     assert_eq!(machine.state_of(5), Some(CredentialState::Valid));
-    assert_eq!(query(renewable_holder(&machine.state, key(5))), Err(JoinRefusal::UnknownKey.into()));
+    assert_eq!(
+        query(renewable_holder(&machine.state, key(5))),
+        Err(JoinRefusal::UnknownKey.into())
+    );
 
-    for forged_key in
-        [presented(5, Role::Admin, "alice"), presented(5, Role::Metadata, "1"), presented(ROOT, Role::Admin, "x")]
-    {
-        assert_eq!(query(judge_key(&machine.state, &forged_key)), Err(JoinRefusal::KeyInUse.into()));
+    for forged_key in [
+        presented(5, Role::Admin, "alice"),
+        presented(5, Role::Metadata, "1"),
+        presented(ROOT, Role::Admin, "x"),
+    ] {
+        assert_eq!(
+            query(judge_key(&machine.state, &forged_key)),
+            Err(JoinRefusal::KeyInUse.into())
+        );
     }
 }
 
@@ -359,9 +421,13 @@ fn users_cannot_fill_the_revocation_list_and_an_old_client_gets_the_entries_that
     for number in [7, 8] {
         machine.revoke_with(ROOT, number);
     }
-    assert_eq!(revocations_up_to(&machine.state, FormatLevel::FIRST, 1).unwrap(), [Revoked::Key(key(8))]);
+    assert_eq!(
+        revocations_up_to(&machine.state, FormatLevel::FIRST, 1).unwrap(),
+        [Revoked::Key(key(8))]
+    );
 
-    // At the users' limit, revoked access keys are no longer listed, but other keys can still be revoked.
+    // At the users' limit, revoked access keys are no longer listed, but other keys can still be
+    // revoked.
     let half_full = super::super::record::Counters {
         revocations: crate::limit::USER_REVOCATIONS_MAX,
         ..counters(&machine.state).unwrap()
@@ -377,10 +443,17 @@ fn each_right_of_a_grant_descends_from_the_key_that_has_added_it() {
     machine.wait(1000);
     machine.change_rights(ROOT, "list,write", "");
 
-    let descent =
-        Descent { ancestor: Ancestor::Key(key(2)), made_since: Some(START), caller: key(ROOT), running: [].into() };
+    let descent = Descent {
+        ancestor: Ancestor::Key(key(2)),
+        made_since: Some(START),
+        caller: key(ROOT),
+        running: [].into(),
+    };
     let rights =
-        descent.plan(&machine.credentials()).into_iter().filter_map(|descendant| match descendant.info.credential {
+        descent.plan(&machine.credentials()).into_iter().filter_map(|descendant| match descendant
+            .info
+            .credential
+        {
             Credential::Grant(grant) => Some((grant.rights.to_string(), descendant.fate)),
             _ => None,
         });
@@ -395,8 +468,14 @@ fn descent_continues_through_a_machine_that_has_left() {
     machine.change_rights(11, "read", "");
     machine.once(RemoveHost { name: "oak".into() }).unwrap();
 
-    assert_eq!(machine.plan(Ancestor::Key(key(2)), Some(0), ROOT), [("grant".to_owned(), Fate::EndsByTime)].into());
-    assert!(machine.plan(Ancestor::Host("oak".into()), Some(0), ROOT).is_empty(), "another host can get this name");
+    assert_eq!(
+        machine.plan(Ancestor::Key(key(2)), Some(0), ROOT),
+        [("grant".to_owned(), Fate::EndsByTime)].into()
+    );
+    assert!(
+        machine.plan(Ancestor::Host("oak".into()), Some(0), ROOT).is_empty(),
+        "another host can get this name"
+    );
 }
 
 #[test]
@@ -408,11 +487,17 @@ fn a_rotation_ends_a_forged_key_with_its_access_keys_and_invitations() {
     machine.invite_with(5, 50, InvitedRole::Gateway);
     machine.bring_in(5, 3, InvitedRole::Admin("ghost".into()), &[]);
 
-    assert_eq!(machine.plan(Ancestor::Key(key(200)), Some(0), ROOT)["admin ghost"], Fate::EndsByTime);
+    assert_eq!(
+        machine.plan(Ancestor::Key(key(200)), Some(0), ROOT)["admin ghost"],
+        Fate::EndsByTime
+    );
     assert!(machine.accepts(&signers[0]));
 
     machine.apply(RevokeIssuers { before: key(201) }).unwrap();
     assert_eq!(signers.map(|signer| machine.accepts(&signer)), [false, true]);
-    assert_eq!(query(valid_invitation(&machine.state, key(50), START)), Err(JoinRefusal::Revoked.into()));
+    assert_eq!(
+        query(valid_invitation(&machine.state, key(50), START)),
+        Err(JoinRefusal::Revoked.into())
+    );
     assert_eq!(machine.state_of(5), Some(CredentialState::Revoked));
 }

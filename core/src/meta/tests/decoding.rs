@@ -225,7 +225,8 @@ fn directories_that_contain_each_other_are_an_error() {
     let mut machine = full_machine();
     let [outer, inner, file] = ["d", "d/e", "d/e/f"].map(|text| machine.inode(text));
     let record = INODES.referred(&machine.state, outer).unwrap();
-    let place = InodePlace::Linked { first: Link { directory: inner, component: "d".into() }, count: 1 };
+    let place =
+        InodePlace::Linked { first: Link { directory: inner, component: "d".into() }, count: 1 };
     machine.tamper(|state| {
         ENTRIES.put(state, (outer, "e/".into()), &EntryTarget::Directory(outer));
         INODES.put(state, outer, &InodeRecord { place, ..record });
@@ -234,5 +235,8 @@ fn directories_that_contain_each_other_are_an_error() {
     let request = ListFiles { prefix: "".into(), after: None, limit: 10 };
     assert!(list(&machine.state, &request).is_err());
     assert!(matches!(stat(&machine.state, &FileTarget::Inode(file)), Err(MetadataError::State(_))));
-    assert!(matches!(show_replication(&machine.state, &by_name("d")), Err(MetadataError::State(_))));
+    assert!(matches!(
+        show_replication(&machine.state, &by_name("d")),
+        Err(MetadataError::State(_))
+    ));
 }

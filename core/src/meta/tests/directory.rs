@@ -115,8 +115,13 @@ fn an_exclusive_request_is_refused_if_the_directory_exists() {
     let mut machine = Machine::checked();
     machine.upload("implicit/a", 0);
 
-    let mut make =
-        |text| machine.once(MakeDirectory { path: path(text), attributes: START.into(), is_exclusive: true });
+    let mut make = |text| {
+        machine.once(MakeDirectory {
+            path: path(text),
+            attributes: START.into(),
+            is_exclusive: true,
+        })
+    };
     assert!(make("a").is_ok());
     assert_eq!([make("a"), make("implicit")], [Err(Refusal::NameExists), Err(Refusal::NameExists)]);
 }

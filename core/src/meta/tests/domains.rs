@@ -16,7 +16,14 @@ pub fn join_at(machine: &mut Machine, node: u64, location: Location) {
     let address = ([10, 0, 0, 1], 7000).into();
 
     machine
-        .apply(RegisterNode { node: NodeId(node), boot, store, address, location, build: Default::default() })
+        .apply(RegisterNode {
+            node: NodeId(node),
+            boot,
+            store,
+            address,
+            location,
+            build: Default::default(),
+        })
         .unwrap();
 }
 
@@ -48,7 +55,9 @@ fn chunks_on_one_host_are_neither_committed_nor_resumed_after_a_second_host_has_
     let mut machine = on_hosts(&["a", "a", "a"]);
     let blob = machine.open(1, "f");
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2, 3])])];
-    machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) }, &[1, 2, 3]).unwrap();
+    machine
+        .allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) }, &[1, 2, 3])
+        .unwrap();
     assert_eq!(commit(&mut machine.clone(), blob, &[1, 2, 3]), Ok(()));
 
     join(&mut machine, 4, "b");
@@ -66,14 +75,21 @@ fn the_only_copy_on_a_second_host_is_not_deleted() {
 
     let records = vec![InventoryRecord { chunk: chunk_id(blob, ChunkIndex(0)), epoch: Epoch(1) }];
     let alive = ids(&[1, 3, 4]).into_iter().collect();
-    let outcome = machine.apply(UncountCopies { node: NodeId(2), incarnation: Incarnation(1), records, alive });
+    let outcome = machine.apply(UncountCopies {
+        node: NodeId(2),
+        incarnation: Incarnation(1),
+        records,
+        alive,
+    });
     assert_eq!(outcome.unwrap().dropped, [0; 0]);
 }
 
 #[test]
 fn the_last_node_of_a_second_host_cannot_be_drained_but_can_be_removed() {
     let mut machine = on_hosts(&["a", "a", "a", "b"]);
-    let mut set = |request, mode| machine.apply(request_key(request, 0).of(SetNodeMode { node: NodeId(4), mode }));
+    let mut set = |request, mode| {
+        machine.apply(request_key(request, 0).of(SetNodeMode { node: NodeId(4), mode }))
+    };
     assert!(matches!(set(1, NodeMode::Draining), Err(Refusal::DomainNeeded(_))));
     assert_eq!(set(2, NodeMode::Removed), Ok(()));
     assert_eq!(quorum(&machine.state, 3).unwrap(), WriteQuorum::anywhere(2));

@@ -20,7 +20,10 @@ fn nothing_that_compares_overlooks_an_edit_in_place() {
 
     assert_eq!(machine.send(write(&old, 30..40)), Err(Refusal::Replaced));
     assert_eq!(machine.send(rewrite(&old, 1)), Err(Refusal::Replaced));
-    assert_eq!(machine.commit(finished(earlier_upload.blob, 999, 0, Vec::new())), Err(Refusal::Replaced));
+    assert_eq!(
+        machine.commit(finished(earlier_upload.blob, 999, 0, Vec::new())),
+        Err(Refusal::Replaced)
+    );
     let expect = Expect::Revision(old.revision());
     assert_eq!(machine.send(Commit { expect, ..append("a", 1) }), Err(Refusal::Replaced));
 }
@@ -31,11 +34,17 @@ fn an_edit_goes_to_its_file_under_any_name_and_in_the_trash() {
     machine.rename(1, "a", "d/b").unwrap();
     let other = machine.upload("a", 1);
     let moved_file = machine.send(write(&file, 90..110)).unwrap();
-    assert_eq!((moved_file.name.to_string().as_str(), machine.stat("d/b")), ("d/b", Ok(moved_file.clone())));
+    assert_eq!(
+        (moved_file.name.to_string().as_str(), machine.stat("d/b")),
+        ("d/b", Ok(moved_file.clone()))
+    );
 
     machine.remove("d/b");
     let removed_file = machine.send(write(&moved_file, 100..120)).unwrap();
-    assert_eq!((removed_file.links, removed_file.size, machine.by_id(file.inode)), (0, 120, Ok(removed_file.clone())));
+    assert_eq!(
+        (removed_file.links, removed_file.size, machine.by_id(file.inode)),
+        (0, 120, Ok(removed_file.clone()))
+    );
     assert_eq!((machine.stat("a"), machine.totals()), (Ok(other.clone()), [1, other.size, 0, 3]));
 
     machine.now += delete_grace_ms();
@@ -59,7 +68,10 @@ fn the_cost_of_an_edit_in_place_does_not_grow() {
     for offset in 1..49 {
         let commit = machine.stage(write(&file, 2 * offset..2 * offset + 1));
         machine.state.touched.set(0);
-        let changes = apply(&machine.state, &machine.entry(machine.key(1).of(commit.clone()))).unwrap().changes.len();
+        let changes = apply(&machine.state, &machine.entry(machine.key(1).of(commit.clone())))
+            .unwrap()
+            .changes
+            .len();
         assert!(changes < 24, "{changes} changes");
         costs.insert(machine.state.touched.get());
         file = machine.once(commit).unwrap().file;
@@ -74,14 +86,21 @@ fn a_nameless_file_changes_no_file_until_it_is_the_base_of_an_edit() {
     let draft = machine.send(nameless(200)).unwrap();
     assert_eq!((machine.stat("a"), machine.trash(), draft.links), (Ok(file.clone()), vec![], 0));
 
-    let edit = Commit { base: Some(draft.revision()), ranges: write(&file, 0..1).ranges, ..rewrite(&file, 200) };
+    let edit = Commit {
+        base: Some(draft.revision()),
+        ranges: write(&file, 0..1).ranges,
+        ..rewrite(&file, 200)
+    };
     let new = machine.send(edit).unwrap();
     let bytes = machine.origins(&new).unwrap();
     assert_eq!((new.inode, &bytes[1..]), (file.inode, &machine.origins(&draft).unwrap()[1..]));
 
     machine.wait(DISPLACED_KEPT_MS);
     machine.reclaim_all();
-    assert_eq!((machine.by_id(draft.inode), machine.origins(&new)), (Err(Refusal::NotFound), Ok(bytes)));
+    assert_eq!(
+        (machine.by_id(draft.inode), machine.origins(&new)),
+        (Err(Refusal::NotFound), Ok(bytes))
+    );
 }
 
 #[test]
@@ -120,7 +139,9 @@ fn a_revision_that_a_file_never_had_is_not_found() {
         if is_replaced {
             machine.send(rewrite(&second, 1)).unwrap();
         }
-        for commit in [other.commit, later.commit, Default::default(), crate::id::CommitNumber(u64::MAX)] {
+        for commit in
+            [other.commit, later.commit, Default::default(), crate::id::CommitNumber(u64::MAX)]
+        {
             let revision = Revision { inode: first.inode, commit };
             assert_eq!(machine.extents(revision), Err(Refusal::NotFound), "{revision}");
             assert_eq!(machine.find(&FileTarget::Revision(revision)), Ok(None), "{revision}");
@@ -132,8 +153,15 @@ fn a_revision_that_a_file_never_had_is_not_found() {
 fn extended_attributes_are_limited_and_stay_with_the_file() {
     let (mut machine, file) = with_file();
     let mut set = |bytes: usize| {
-        let extended = Some(ExtendedChange { name: format!("user.{bytes}"), value: Some(vec![1; bytes]) });
-        machine.once(SetAttributes { target: by_name("a"), change: AttributeChange::default(), extended }).map(drop)
+        let extended =
+            Some(ExtendedChange { name: format!("user.{bytes}"), value: Some(vec![1; bytes]) });
+        machine
+            .once(SetAttributes {
+                target: by_name("a"),
+                change: AttributeChange::default(),
+                extended,
+            })
+            .map(drop)
     };
     assert_eq!([set(65_536), set(9000)], [Ok(()), Err(Refusal::TooLarge)]);
 
@@ -151,7 +179,8 @@ proptest! {
         let mut history = Vec::new();
 
         for (pieces, kind) in edits {
-            // Build an edit from pieces that are unchanged, holes or uploaded bytes, and apply it to `bytes` too.
+            // Build an edit from pieces that are unchanged, holes or uploaded bytes, and apply it
+            // to `bytes` too.
             let blob = counters(&machine.state).unwrap().next_blob;
             let mut size = 0;
             let mut ranges = Vec::new();

@@ -69,7 +69,10 @@ fn the_entries_of_one_purge_share_an_event() {
     }
 
     let files = |decision| if let Decision::Purged { files, .. } = decision { files } else { 0 };
-    assert_eq!(Vec::from_iter(decisions(&machine, FormatLevel::NEWEST).into_iter().map(files)), [2, 1, 1]);
+    assert_eq!(
+        Vec::from_iter(decisions(&machine, FormatLevel::NEWEST).into_iter().map(files)),
+        [2, 1, 1]
+    );
 }
 
 #[test]

@@ -16,17 +16,30 @@ fn an_append_extends_the_file_that_has_the_name_at_the_commit() {
     assert_eq!((first.size, first.extents), (100, 0), "it creates the file");
 
     let second = machine.send(append("log", u64::from(CHUNK) + 5)).unwrap();
-    assert_eq!((second.inode, second.size, second.extents), (first.inode, u64::from(CHUNK) + 105, 2));
+    assert_eq!(
+        (second.inode, second.size, second.extents),
+        (first.inode, u64::from(CHUNK) + 105, 2)
+    );
     assert_eq!(machine.stat("log"), Ok(second.clone()));
     assert_eq!(machine.totals(), [1, second.size, 0, 3]);
 
-    let [(head, 0, 100), (tail, 0, length)] = machine.extents(second.revision()).unwrap()[..] else { panic!() };
+    let [(head, 0, 100), (tail, 0, length)] = machine.extents(second.revision()).unwrap()[..]
+    else {
+        panic!()
+    };
     assert_eq!((Some(head), length), (first.blob, u64::from(CHUNK) + 5));
-    assert!(machine.locate_in(first.inode, head).is_ok() && machine.locate_in(first.inode, tail).is_ok());
+    assert!(
+        machine.locate_in(first.inode, head).is_ok()
+            && machine.locate_in(first.inode, tail).is_ok()
+    );
     assert_eq!(status(&machine, tail), FileStatus::Visible);
 
     let other = machine.upload("other", 1);
-    assert_eq!(machine.locate_in(other.inode, tail), Err(Refusal::NotFound), "other files give no access to it");
+    assert_eq!(
+        machine.locate_in(other.inode, tail),
+        Err(Refusal::NotFound),
+        "other files give no access to it"
+    );
 
     let empty = machine.send(append("log", 0)).unwrap();
     assert_eq!((empty.revision(), empty.size, empty.extents), (second.revision(), second.size, 2));
@@ -45,7 +58,10 @@ fn a_copy_stays_when_the_original_is_deleted() {
     let blob = original.blob.unwrap();
 
     let copy = machine.send(copy_of(&original, "d/b", Expect::Absent)).unwrap();
-    assert_eq!((copy.size, copy.attributes, copy.blob), (original.size, original.attributes, Some(blob)));
+    assert_eq!(
+        (copy.size, copy.attributes, copy.blob),
+        (original.size, original.attributes, Some(blob))
+    );
     assert_eq!(machine.send(copy_of(&original, "d/b", Expect::Absent)), Err(Refusal::NameExists));
 
     machine.delete(1, "a").unwrap();
@@ -83,7 +99,11 @@ fn a_copy_has_at_least_the_copies_of_its_source_and_of_its_directory() {
 
     machine.link(machine.inode("c"), "one/link").unwrap();
     machine.rename(2, "c", "one/moved").unwrap();
-    assert_eq!(machine.stat("one/moved").unwrap().replication, 3, "a link or a move lowers nothing");
+    assert_eq!(
+        machine.stat("one/moved").unwrap().replication,
+        3,
+        "a link or a move lowers nothing"
+    );
 }
 
 #[test]
@@ -101,7 +121,9 @@ fn an_upload_does_not_replace_bytes_that_were_appended_since_it_began() {
 #[test]
 fn appended_bytes_have_as_many_copies_as_the_file() {
     let mut machine = Machine::checked();
-    let upload = machine.create(CreateBlob { replication: Some(2), ..append_request(7, "two") }, &[1, 2]).unwrap();
+    let upload = machine
+        .create(CreateBlob { replication: Some(2), ..append_request(7, "two") }, &[1, 2])
+        .unwrap();
     let file = machine.commit(finished(upload.blob, 7, 0, Vec::new())).unwrap();
     assert_eq!(file.replication, 2);
 
@@ -126,7 +148,8 @@ fn change() -> impl Strategy<Value = Change> {
     prop_oneof![
         (0_u64..150).prop_map(Change::Append),
         (0_u64..=1000, 1_u64..150).prop_map(|(from, bytes)| Change::Write(from, bytes)),
-        (0_u64..=1000, 0_u64..=1000).prop_map(|(from, to)| Change::Merge(from.min(to), from.max(to))),
+        (0_u64..=1000, 0_u64..=1000)
+            .prop_map(|(from, to)| Change::Merge(from.min(to), from.max(to))),
         Just(Change::Copy),
     ]
 }

@@ -3,8 +3,9 @@
 use super::edit::with_file;
 use super::*;
 use crate::limit::{
-    COMMIT_EXTENTS_MAX, DELETE_GRACE_MIN_MS, DISPLACED_KEPT_MS, EDITED_FILE_BYTES_MAX, EXTENTS_PAGE_MAX,
-    FREED_EXTENTS_PER_ENTRY_MAX, RANGE_BYTES, RANGE_EXTENTS_CROWDED, RANGE_EXTENTS_MAX,
+    COMMIT_EXTENTS_MAX, DELETE_GRACE_MIN_MS, DISPLACED_KEPT_MS, EDITED_FILE_BYTES_MAX,
+    EXTENTS_PAGE_MAX, FREED_EXTENTS_PER_ENTRY_MAX, RANGE_BYTES, RANGE_EXTENTS_CROWDED,
+    RANGE_EXTENTS_MAX,
 };
 use crate::range::FileSpan;
 
@@ -24,7 +25,8 @@ fn a_full_range_takes_no_more_extents_until_it_is_merged() {
     assert_eq!(machine.send(append("a", 1)), Err(range_full));
 
     let file = machine.send(write(&file, 5..6)).expect("an extent takes the place of another one");
-    let file = machine.send(write(&file, RANGE_BYTES..RANGE_BYTES + 1)).expect("other ranges have room");
+    let file =
+        machine.send(write(&file, RANGE_BYTES..RANGE_BYTES + 1)).expect("other ranges have room");
 
     machine.send(merge_of(&file, 0..10)).unwrap();
     machine.send(write(&file, RANGE_EXTENTS_MAX..RANGE_EXTENTS_MAX + 1)).unwrap();
@@ -49,7 +51,9 @@ fn a_write_and_a_read_cost_the_same_in_a_file_with_many_extents() {
         machine.state.touched.set(0);
         let edited_file = machine.once(commit).unwrap().file;
         for revision in [file.revision(), edited_file.revision()] {
-            let page = list_extents(&machine.state, &ListExtents { revision, span: (0..4096).into() }).unwrap();
+            let page =
+                list_extents(&machine.state, &ListExtents { revision, span: (0..4096).into() })
+                    .unwrap();
             assert_eq!((page.extents.len(), page.end), (1, 4096));
         }
         machine.state.touched.get()
@@ -64,14 +68,22 @@ fn an_extent_or_a_hole_over_many_ranges_takes_few_rows() {
     super::budget::upload_groups(&mut machine, "a", 40, &[1, 2, 3]);
     let whole = machine.stat("a").unwrap();
 
-    let sparse = machine.send(write(&whole, EDITED_FILE_BYTES_MAX - 1..EDITED_FILE_BYTES_MAX)).unwrap();
+    let sparse =
+        machine.send(write(&whole, EDITED_FILE_BYTES_MAX - 1..EDITED_FILE_BYTES_MAX)).unwrap();
     let punched = machine.send(punch(&sparse, 1..EDITED_FILE_BYTES_MAX - 1)).unwrap();
     assert_eq!((punched.extents, punched.data_bytes), (2, 2));
-    assert_eq!([EXTENTS.number(), RANGES.number(), DISPLACED.number()].map(|table| machine.rows_of(table)), [2, 2, 1]);
+    assert_eq!(
+        [EXTENTS.number(), RANGES.number(), DISPLACED.number()].map(|table| machine.rows_of(table)),
+        [2, 2, 1]
+    );
 
     let span = FileSpan { offset: 7 * RANGE_BYTES, length: 9 };
-    let page = list_extents(&machine.state, &ListExtents { revision: whole.revision(), span }).unwrap();
-    assert_eq!(Vec::from_iter(page.extents.iter().map(|extent| (extent.span(), extent.from))), [(span, span.offset)]);
+    let page =
+        list_extents(&machine.state, &ListExtents { revision: whole.revision(), span }).unwrap();
+    assert_eq!(
+        Vec::from_iter(page.extents.iter().map(|extent| (extent.span(), extent.from))),
+        [(span, span.offset)]
+    );
 }
 
 #[test]
@@ -80,7 +92,9 @@ fn the_pages_of_a_revision_have_its_extents_whatever_was_changed_since() {
     let distance = RANGE_BYTES / 700;
     let (mut machine, first) = with_extents(count, distance);
     let extents = machine.all_extents(first.revision()).unwrap();
-    assert!(extents.iter().map(|extent| extent.offset).eq((0..count).map(|number| number * distance)));
+    assert!(
+        extents.iter().map(|extent| extent.offset).eq((0..count).map(|number| number * distance))
+    );
 
     let dense = machine.send(scatter(&first, (0..count).map(|number| 2 * number))).unwrap();
     let punched = machine.send(punch(&dense, RANGE_BYTES / 2..4 * RANGE_BYTES)).unwrap();
@@ -109,12 +123,18 @@ fn a_commit_that_overwrites_too_many_extents_names_those_to_remove_first() {
     let distance = RANGE_BYTES / 1000;
     let (mut machine, mut file) = with_extents(count, distance);
     for part in 1..4 {
-        let commit = machine.stage(scatter(&file, (part * count..(part + 1) * count).map(|number| number * distance)));
+        let commit = machine.stage(scatter(
+            &file,
+            (part * count..(part + 1) * count).map(|number| number * distance),
+        ));
         file = machine.once(commit).unwrap().file;
     }
 
     let span = (0..(COMMIT_EXTENTS_MAX as u64 - 1) * distance + 1).into();
-    assert_eq!(machine.once(Commit { size: 0, ..write(&file, 0..0) }), Err(Refusal::TooManyExtents { span }));
+    assert_eq!(
+        machine.once(Commit { size: 0, ..write(&file, 0..0) }),
+        Err(Refusal::TooManyExtents { span })
+    );
     assert_eq!(machine.once(copy_of(&file, "b", Expect::Any)), Err(Refusal::TooLarge));
     assert_eq!(machine.once(punch(&file, span.range())).unwrap().file.extents, 4);
 }
@@ -126,7 +146,8 @@ fn many_extents_are_removed_by_several_entries_and_cannot_be_restored_meanwhile(
     machine.remove("a");
     machine.wait(DELETE_GRACE_MIN_MS);
 
-    let rows = |machine: &Machine| machine.rows_of(EXTENTS.number()) + machine.rows_of(DISPLACED.number());
+    let rows =
+        |machine: &Machine| machine.rows_of(EXTENTS.number()) + machine.rows_of(DISPLACED.number());
     for remaining_batches in [2, 1] {
         assert!(machine.by_id(file.inode).is_ok());
         machine.apply(ReclaimSpace { is_short: true, ..ReclaimSpace::default() }).unwrap();
@@ -138,5 +159,8 @@ fn many_extents_are_removed_by_several_entries_and_cannot_be_restored_meanwhile(
     assert!(machine.link(file.inode, "a").is_err());
 
     machine.reclaim_all();
-    assert_eq!((rows(&machine), machine.rows_of(BLOBS.number()), machine.rows_of(TRASH.number())), (0, 0, 0));
+    assert_eq!(
+        (rows(&machine), machine.rows_of(BLOBS.number()), machine.rows_of(TRASH.number())),
+        (0, 0, 0)
+    );
 }

@@ -63,7 +63,11 @@ fn encodings_are_those_of_the_releases() {
 /// Checks that `T` has no added field above `level`, which would be lost when it is encoded.
 fn require_no_field_above<T: Serialize + DeserializeOwned>(level: FormatLevel, advice: &str) {
     let lossy_types = types_with_fields_above(level, |catalog| drop(catalog.sample::<T>()));
-    assert!(lossy_types.is_empty(), "{} would lose the added fields of {lossy_types:?}; {advice}", type_name::<T>());
+    assert!(
+        lossy_types.is_empty(),
+        "{} would lose the added fields of {lossy_types:?}; {advice}",
+        type_name::<T>()
+    );
 }
 
 /// Returns the types from `add` that have fields newer than `level`.
@@ -81,7 +85,10 @@ fn add_settings(catalog: &mut Catalog) {
     catalog.message::<ClusterSettings>("settings");
 
     for setting in CLUSTER_SETTINGS {
-        catalog.text(format!("setting {}", setting.name), format!("#{} level {}", setting.key as u16, setting.level));
+        catalog.text(
+            format!("setting {}", setting.name),
+            format!("#{} level {}", setting.key as u16, setting.level),
+        );
     }
     for setting in &later_settings {
         catalog.text(format!("setting {} default", setting.name), setting.default());
@@ -90,7 +97,10 @@ fn add_settings(catalog: &mut Catalog) {
 
 fn add_commands(catalog: &mut Catalog) {
     // Leave out the outcomes of repeatable commands, because they are never stored.
-    for row in include_str!("../log/command.rs").lines().filter_map(|row| row.trim().strip_prefix("repeatable ")) {
+    for row in include_str!("../log/command.rs")
+        .lines()
+        .filter_map(|row| row.trim().strip_prefix("repeatable "))
+    {
         catalog.leave_out(format!("Outcome::{}", row.split(' ').next().unwrap()));
     }
 
@@ -98,7 +108,11 @@ fn add_commands(catalog: &mut Catalog) {
     require_no_field_above::<(Caller, Command)>(FormatLevel::FIRST, "add a command instead");
     catalog.messages::<Outcome>("result");
     for sample in catalog.variants::<Command>() {
-        catalog.encoded(format!("command of level {}", sample.value.level()), &sample, &encode(&sample.value));
+        catalog.encoded(
+            format!("command of level {}", sample.value.level()),
+            &sample,
+            &encode(&sample.value),
+        );
     }
 }
 
@@ -124,17 +138,26 @@ impl<V: Record> Rows for Queue<V> {
 /// Returns the name of the table with this number, if there is one.
 fn table_name(number: u8) -> Option<&'static str> {
     // Decode an empty row, which fails with an error that names the table.
-    tables::record(&[number], &[]).err().map(|damaged| damaged.table).filter(|name| *name != "unknown")
+    tables::record(&[number], &[])
+        .err()
+        .map(|damaged| damaged.table)
+        .filter(|name| *name != "unknown")
 }
 
 /// Encodes a key, and checks that it survives a round trip.
 fn key_bytes<K: Key, V: Record>(table: Table<K, V>, key: &K) -> Vec<u8> {
     let bytes = table.encode(key);
-    assert_eq!(K::read(&mut &bytes[1..]).map(|decoded_key| table.encode(&decoded_key)).as_ref(), Some(&bytes));
+    assert_eq!(
+        K::read(&mut &bytes[1..]).map(|decoded_key| table.encode(&decoded_key)).as_ref(),
+        Some(&bytes)
+    );
     bytes
 }
 
-fn add_keys<K: Key + Serialize + DeserializeOwned, V: Record>(catalog: &mut Catalog, table: Table<K, V>) {
+fn add_keys<K: Key + Serialize + DeserializeOwned, V: Record>(
+    catalog: &mut Catalog,
+    table: Table<K, V>,
+) {
     for key in catalog.variants::<K>() {
         let name = format!("table {} key", table_name(table.number()).unwrap());
         catalog.encoded(name, &key, &key_bytes(table, &key.value));
@@ -185,22 +208,33 @@ fn add_tables(catalog: &mut Catalog) {
     // These keys do not implement `Deserialize`.
     add_record(catalog, ALLOTMENTS);
     for resource in key_variants::<Resource>() {
-        catalog.bytes(format!("table ALLOTMENTS key {resource:?}"), key_bytes(ALLOTMENTS, &("a".into(), resource)));
+        catalog.bytes(
+            format!("table ALLOTMENTS key {resource:?}"),
+            key_bytes(ALLOTMENTS, &("a".into(), resource)),
+        );
     }
 
     add_record(catalog, REPAIR_NEEDS);
     let group = catalog.sample::<GroupId>().value;
     for need in key_variants::<RecordedNeed>() {
-        catalog.bytes(format!("table REPAIR_NEEDS key {need:?}"), key_bytes(REPAIR_NEEDS, &(need, group)));
+        catalog.bytes(
+            format!("table REPAIR_NEEDS key {need:?}"),
+            key_bytes(REPAIR_NEEDS, &(need, group)),
+        );
     }
 
     for number in [0, 247, 248, u64::MAX] {
         catalog.bytes(format!("table INODES key {number}"), key_bytes(INODES, &InodeId(number)));
     }
 
-    let missing_tables: Vec<_> =
-        (0..ENGINE_TABLES).filter(|number| !added_tables.contains(number)).filter_map(table_name).collect();
-    assert!(missing_tables.is_empty(), "add these tables to the list in `add_tables`: {missing_tables:?}");
+    let missing_tables: Vec<_> = (0..ENGINE_TABLES)
+        .filter(|number| !added_tables.contains(number))
+        .filter_map(table_name)
+        .collect();
+    assert!(
+        missing_tables.is_empty(),
+        "add these tables to the list in `add_tables`: {missing_tables:?}"
+    );
 }
 
 /// Adds a request and its reply, and returns the service and method number.
@@ -225,7 +259,11 @@ fn add_messages(catalog: &mut Catalog) {
     let added_calls = include!("../../../tests/fuzz/calls.rs");
     for table in [NAMESPACE, MEMBERSHIP, CHUNKS, REPLICAS, NODE] {
         for row in table.rows {
-            assert!(added_calls.contains(&(table.service, row.method)), "add {} to core/tests/fuzz/calls.rs", row.name);
+            assert!(
+                added_calls.contains(&(table.service, row.method)),
+                "add {} to core/tests/fuzz/calls.rs",
+                row.name
+            );
         }
     }
 
@@ -294,7 +332,10 @@ fn add_derived_values(catalog: &mut Catalog) {
     }
 
     let (node, generation, held, bad, verified, verified_in) = catalog.sample().value;
-    catalog.bytes("value of copies", encode(&NodeCopies { node, generation, held, bad, verified, verified_in }));
+    catalog.bytes(
+        "value of copies",
+        encode(&NodeCopies { node, generation, held, bad, verified, verified_in }),
+    );
 
     let (location, revision, key): (Location, _, PublicKey) = catalog.sample().value;
     catalog.bytes("value of failure domains", encode(&location.domains()));

@@ -9,13 +9,17 @@ fn the_planner_sees_every_chunk_with_its_length_and_the_copies_that_count() {
     let blob = machine.open(1, "a");
     machine.now = 7;
     let chunks = vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(1, 9, 0, &[1, 3])];
-    let request = AllocateGroup { reports: vec![report(0, 1, chunks)], ..allocate_request(blob, 1, 0, 1) };
+    let request =
+        AllocateGroup { reports: vec![report(0, 1, chunks)], ..allocate_request(blob, 1, 0, 1) };
     machine.allocate(request, &[]).unwrap();
 
     let place = (blob, GroupIndex(0));
     let facts = |machine: &Machine| group_facts(&machine.state, &[place]).unwrap().pop().unwrap();
     let open_facts = facts(&machine);
-    assert_eq!((open_facts.purpose, open_facts.replication), (FileStatus::Upload { progress: ClusterTime(7) }, 3));
+    assert_eq!(
+        (open_facts.purpose, open_facts.replication),
+        (FileStatus::Upload { progress: ClusterTime(7) }, 3)
+    );
     let length = |facts: &crate::repair::GroupFacts| {
         facts.chunks.iter().map(|chunk_facts| chunk_facts.length).collect::<Vec<_>>()
     };
@@ -24,8 +28,12 @@ fn the_planner_sees_every_chunk_with_its_length_and_the_copies_that_count() {
     machine.commit(finished(blob, 1, u64::from(CHUNK) + 9, vec![])).unwrap();
     machine.register(2, 50, 777).unwrap();
     let visible_facts = facts(&machine);
-    assert_eq!((visible_facts.purpose, length(&visible_facts)), (FileStatus::Visible, vec![CHUNK, 9]));
-    let counts: Vec<_> = visible_facts.chunks[0].copies.iter().map(|copy| (copy.node.0, copy.counts)).collect();
+    assert_eq!(
+        (visible_facts.purpose, length(&visible_facts)),
+        (FileStatus::Visible, vec![CHUNK, 9])
+    );
+    let counts: Vec<_> =
+        visible_facts.chunks[0].copies.iter().map(|copy| (copy.node.0, copy.counts)).collect();
     assert_eq!(counts, [(1, true), (2, false)], "node 2 has come with another store");
 
     machine.delete(1, "a").unwrap();

@@ -3,7 +3,9 @@
 use super::receipts::{made, record, verified};
 use super::*;
 use crate::limit::REPAIR_PAGE_MAX;
-use crate::repair::{GroupId, GroupScan, KnownNodes, NodeFacts, RecordedNeed, ScanRange, ScanSchedule, assess};
+use crate::repair::{
+    GroupId, GroupScan, KnownNodes, NodeFacts, RecordedNeed, ScanRange, ScanSchedule, assess,
+};
 use crate::wire::membership::{OrderOutcome, Receipt};
 use std::time::Duration;
 
@@ -13,7 +15,8 @@ pub fn scan(machine: &Machine, range: ScanRange, limit: usize) -> Vec<GroupId> {
     let mut after = None;
 
     loop {
-        let (page, next) = scan_groups(&machine.state, &GroupScan { range, after, number: 0 }, limit).unwrap();
+        let (page, next) =
+            scan_groups(&machine.state, &GroupScan { range, after, number: 0 }, limit).unwrap();
         assert!(page.len() <= limit);
         groups.extend(page);
 
@@ -66,7 +69,12 @@ fn the_groups_of_a_node_are_paged_and_those_of_others_are_not_in_it() {
     assert_eq!((all.len(), all.last()), (6, Some(&(open, GroupIndex(0)))));
 
     machine.state.scan_limit_max.set(0);
-    scan_groups(&machine.state, &GroupScan { range: ScanRange::All, after: None, number: 0 }, usize::MAX).unwrap();
+    scan_groups(
+        &machine.state,
+        &GroupScan { range: ScanRange::All, after: None, number: 0 },
+        usize::MAX,
+    )
+    .unwrap();
     assert_eq!(machine.state.scan_limit_max.get(), REPAIR_PAGE_MAX);
 }
 
@@ -96,7 +104,11 @@ fn groups_with_missing_or_unchecked_copies_are_indexed_until_they_are_repaired()
     // Node 1 copies the chunk to node 4.
     record(&mut machine, 1, vec![made(whole.0, 0, 4, 1, None)]);
     assert_eq!(needing(&machine, RecordedNeed::Copies), [few]);
-    assert_eq!(needing(&machine, RecordedNeed::Checks), [whole], "nodes 2 and 4 have not read their copies back");
+    assert_eq!(
+        needing(&machine, RecordedNeed::Checks),
+        [whole],
+        "nodes 2 and 4 have not read their copies back"
+    );
 
     record(&mut machine, 2, vec![verified(whole.0, 0)]);
     record(&mut machine, 4, vec![verified(whole.0, 0)]);

@@ -11,10 +11,12 @@ fn check(machine: &Machine, record: InventoryRecord) -> CheckedInventory {
 
 /// Returns one character for each chunk, which is given as (blob, index, epoch).
 ///
-/// `-` means that the node can delete the chunk, `+` that it keeps it, and `?` that the id is unknown.
+/// `-` means that the node can delete the chunk, `+` that it keeps it, and `?` that the id is
+/// unknown.
 fn judge(machine: &Machine, chunks: &[(BlobNumber, u32, u32)]) -> String {
     let judge = |(blob, index, epoch): &(BlobNumber, u32, u32)| {
-        let record = InventoryRecord { chunk: chunk_id(*blob, ChunkIndex(*index)), epoch: Epoch(*epoch) };
+        let record =
+            InventoryRecord { chunk: chunk_id(*blob, ChunkIndex(*index)), epoch: Epoch(*epoch) };
         let verdict = check(machine, record);
         match (verdict.garbage.len(), verdict.unknown.len()) {
             (0, 0) => '+',
@@ -31,17 +33,30 @@ fn judge(machine: &Machine, chunks: &[(BlobNumber, u32, u32)]) -> String {
 fn chunks_that_no_file_can_use_are_found() {
     let mut machine = Machine::with_nodes(4);
     let reports = |epoch, chunks: &[u32]| {
-        vec![report(0, epoch, chunks.iter().map(|index| chunk(*index, CHUNK, 0, &[2, 3])).collect())]
+        vec![report(
+            0,
+            epoch,
+            chunks.iter().map(|index| chunk(*index, CHUNK, 0, &[2, 3])).collect(),
+        )]
     };
 
     let blob = machine.create(create_request(1, "a"), &[1, 2, 3]).unwrap().blob;
-    assert_eq!(judge(&machine, &[(blob, 0, 1), (blob, 0, 2), (blob, 16, 1)]), "+++", "they may be reported later");
+    assert_eq!(
+        judge(&machine, &[(blob, 0, 1), (blob, 0, 2), (blob, 16, 1)]),
+        "+++",
+        "they may be reported later"
+    );
 
     // Report chunk 0 in epoch 1, and place the group again in epoch 2.
-    let second_placement = AllocateGroup { reports: reports(1, &[0]), ..allocate_request(blob, 1, 0, 2) };
+    let second_placement =
+        AllocateGroup { reports: reports(1, &[0]), ..allocate_request(blob, 1, 0, 2) };
     machine.allocate(second_placement, &[2, 3, 4]).unwrap();
     let stored_chunks = [(blob, 0, 1), (blob, 0, 2), (blob, 1, 1), (blob, 1, 2), (blob, 1, 3)];
-    assert_eq!(judge(&machine, &stored_chunks), "++-++", "only the second chunk of the first epoch is left over");
+    assert_eq!(
+        judge(&machine, &stored_chunks),
+        "++-++",
+        "only the second chunk of the first epoch is left over"
+    );
 
     machine.commit(finished(blob, 1, u64::from(2 * CHUNK), reports(2, &[1]))).unwrap();
     assert_eq!(judge(&machine, &stored_chunks), "+--+-");
@@ -68,11 +83,15 @@ fn chunks_of_another_history_are_kept() {
 
     // A blob with the same number but another random part is unknown too.
     let other = BlobId { number: new, random: RANDOM - 1 };
-    let record = InventoryRecord { chunk: ChunkId { blob: other, index: ChunkIndex(0) }, epoch: Epoch(1) };
+    let record =
+        InventoryRecord { chunk: ChunkId { blob: other, index: ChunkIndex(0) }, epoch: Epoch(1) };
     assert_eq!(check(&machine, record).unknown, [0]);
 
     let history = cluster(&machine.state).unwrap().unwrap().0.history;
-    assert_eq!(machine.apply(DiscardChunks { history: Default::default() }), Err(Refusal::OldHistory));
+    assert_eq!(
+        machine.apply(DiscardChunks { history: Default::default() }),
+        Err(Refusal::OldHistory)
+    );
     assert_eq!(machine.apply(DiscardChunks { history }), Ok(false));
     machine.apply(ReclaimSpace::default()).unwrap();
     machine.apply(ReclaimSpace { deleted_before: u64::MAX, ..ReclaimSpace::default() }).unwrap();
@@ -85,8 +104,12 @@ fn a_node_asks_about_a_write_until_a_file_uses_it_or_none_can() {
     let mut machine = Machine::with_nodes(3);
     let [committed, aborted] = [1, 2].map(|nonce| machine.open(nonce, "a"));
     let small = machine.apply(ReserveIds { random: 1 }).unwrap().ids.start;
-    let record = |(blob, index)| InventoryRecord { chunk: chunk_id(blob, ChunkIndex(index)), epoch: Epoch(1) };
-    let records = [(committed, 0), (committed, 1), (aborted, 0), (small, 0), (small, 1)].map(record).to_vec();
+    let record = |(blob, index)| InventoryRecord {
+        chunk: chunk_id(blob, ChunkIndex(index)),
+        epoch: Epoch(1),
+    };
+    let records =
+        [(committed, 0), (committed, 1), (aborted, 0), (small, 0), (small, 1)].map(record).to_vec();
 
     // The answer has the indexes of the records that are left over, and of the undecided ones.
     let ask = |machine: &Machine, deleted_before| {
@@ -96,9 +119,15 @@ fn a_node_asks_about_a_write_until_a_file_uses_it_or_none_can() {
     };
     assert_eq!(ask(&machine, 0), (vec![4], vec![0, 1, 2, 3]));
 
-    machine.commit(finished(committed, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[2, 3])])])).unwrap();
+    machine
+        .commit(finished(committed, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[2, 3])])]))
+        .unwrap();
     machine.apply(AbortUpload { blob: aborted, nonce: None }).unwrap();
-    assert_eq!(counters(&machine.state).unwrap().urgent_before, 1, "aborting in turn must not fill the disks");
+    assert_eq!(
+        counters(&machine.state).unwrap().urgent_before,
+        1,
+        "aborting in turn must not fill the disks"
+    );
     assert_eq!(ask(&machine, 0), (vec![1, 4], vec![2, 3]), "a backup may still need a freed blob");
     assert_eq!(ask(&machine, 1), (vec![1, 2, 4], vec![3]));
 }

@@ -3,8 +3,8 @@
 use super::*;
 use crate::id::{KeyId, Role};
 use crate::model::{
-    InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, NodeMode, PrivateKey, RemoveHost, RevokeInvitation,
-    RevokeIssuers, Revoked, SetIssuer, SetNodeMode,
+    InvitationInfo, InvitedRole, JoinRefusal, KeyHolder, NodeMode, PrivateKey, RemoveHost,
+    RevokeInvitation, RevokeIssuers, Revoked, SetIssuer, SetNodeMode,
 };
 use crate::quorum::WriteQuorum;
 use crate::time::WallTime;
@@ -19,7 +19,16 @@ fn key(number: u8) -> KeyId {
 pub fn invite(machine: &mut Machine, id: u8, role: InvitedRole, uses: u32) {
     let expires = WallTime(NOW.0 + 1);
     let by = "root".to_owned();
-    let info = InvitationInfo { key: key(id), role, uses, used: 0, expires, by, by_key: key(98), is_revoked: false };
+    let info = InvitationInfo {
+        key: key(id),
+        role,
+        uses,
+        used: 0,
+        expires,
+        by,
+        by_key: key(98),
+        is_revoked: false,
+    };
     assert_eq!(machine.apply(AddInvitation { info, now: NOW }), Ok(true));
 }
 
@@ -32,7 +41,12 @@ pub fn enrolment(sender: u8, holder: u8, nodes: &[(Role, u8)]) -> Enrol {
 }
 
 /// Applies an [`enrolment`], and returns the names that the keys get, separated by commas.
-fn join(machine: &mut Machine, sender: u8, holder: u8, nodes: &[(Role, u8)]) -> Result<String, Refusal> {
+fn join(
+    machine: &mut Machine,
+    sender: u8,
+    holder: u8,
+    nodes: &[(Role, u8)],
+) -> Result<String, Refusal> {
     let holders = machine.apply(enrolment(sender, holder, nodes))?.holders;
     Ok(holders.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
 }
@@ -52,7 +66,10 @@ fn a_use_is_counted_once_and_the_same_keys_get_the_same_names() {
     }
 
     assert_eq!(join(&mut machine, 1, 20, &disks), Err(JoinRefusal::KeyInUse.into()));
-    assert_eq!(join(&mut machine, 1, 20, &[(Role::Metadata, 21)]), Err(JoinRefusal::OtherRole.into()));
+    assert_eq!(
+        join(&mut machine, 1, 20, &[(Role::Metadata, 21)]),
+        Err(JoinRefusal::OtherRole.into())
+    );
     assert_eq!(join(&mut machine, 1, 20, &[(Role::Storage, 21)]).unwrap(), "host oak-2, storage-5");
     assert_eq!(join(&mut machine, 1, 30, &[(Role::Storage, 31)]), Err(JoinRefusal::UsedUp.into()));
     assert_eq!(join(&mut machine, 1, 10, &[(Role::Storage, 13)]), Err(JoinRefusal::UsedUp.into()));
@@ -60,10 +77,16 @@ fn a_use_is_counted_once_and_the_same_keys_get_the_same_names() {
 
     // A host adds a disk with its own key. A node's key or a gateway's host cannot do that.
     assert_eq!(join(&mut machine, 10, 10, &[(Role::Storage, 13)]).unwrap(), "host oak, storage-6");
-    assert_eq!(join(&mut machine, 11, 11, &[(Role::Storage, 14)]), Err(JoinRefusal::UnknownHost.into()));
+    assert_eq!(
+        join(&mut machine, 11, 11, &[(Role::Storage, 14)]),
+        Err(JoinRefusal::UnknownHost.into())
+    );
     invite(&mut machine, 2, InvitedRole::Gateway, 1);
     join(&mut machine, 2, 40, &[(Role::Gateway, 41)]).unwrap();
-    assert_eq!(join(&mut machine, 40, 40, &[(Role::Storage, 42)]), Err(JoinRefusal::OtherRole.into()));
+    assert_eq!(
+        join(&mut machine, 40, 40, &[(Role::Storage, 42)]),
+        Err(JoinRefusal::OtherRole.into())
+    );
 }
 
 #[test]
@@ -71,15 +94,27 @@ fn an_invitation_ends_with_its_time_its_revocation_its_author_and_a_recovery() {
     type Ending = fn(&mut Machine, &mut Enrol);
     let endings: [(Ending, JoinRefusal); 5] = [
         (|_, command| command.now.0 += 1, JoinRefusal::Expired),
-        (|machine, _| assert_eq!(machine.apply(RevokeInvitation { key: key(1) }), Ok(true)), JoinRefusal::Revoked),
+        (
+            |machine, _| assert_eq!(machine.apply(RevokeInvitation { key: key(1) }), Ok(true)),
+            JoinRefusal::Revoked,
+        ),
         (
             |machine, _| {
-                assert_eq!(machine.apply(RecordRevocations { entries: vec![Revoked::User("root".into())] }), Ok(1))
+                assert_eq!(
+                    machine
+                        .apply(RecordRevocations { entries: vec![Revoked::User("root".into())] }),
+                    Ok(1)
+                )
             },
             JoinRefusal::Revoked,
         ),
         (
-            |machine, _| assert_eq!(machine.once(CheckedRevokeKey { key: key(98), sender: key(99) }), Ok(true)),
+            |machine, _| {
+                assert_eq!(
+                    machine.once(CheckedRevokeKey { key: key(98), sender: key(99) }),
+                    Ok(true)
+                )
+            },
             JoinRefusal::Revoked,
         ),
         (|machine, _| _ = super::recovery::recover(machine, 0), JoinRefusal::UnknownInvitation),
@@ -103,8 +138,9 @@ fn only_a_known_key_that_is_not_barred_is_renewed() {
     join(&mut machine, 1, 10, &[(Role::Storage, 11)]).unwrap();
     join(&mut machine, 2, 20, &[]).unwrap();
 
-    let renew =
-        |machine: &Machine, id| query(renewable_holder(&machine.state, key(id))).map(|holder| holder.to_string());
+    let renew = |machine: &Machine, id| {
+        query(renewable_holder(&machine.state, key(id))).map(|holder| holder.to_string())
+    };
 
     // An attempt to record another holder for alice's key has no effect.
     let holder = KeyHolder { role: Role::Admin, name: "mallory".into(), host: None };
@@ -120,7 +156,10 @@ fn only_a_known_key_that_is_not_barred_is_renewed() {
 
     machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Removed }).unwrap();
     machine.apply(RecordRevocations { entries: vec![Revoked::User("alice".into())] }).unwrap();
-    assert_eq!([11, 20].map(|id| renew(&machine, id)), [Err(Refusal::NodeRemoved), Err(Refusal::Revoked)]);
+    assert_eq!(
+        [11, 20].map(|id| renew(&machine, id)),
+        [Err(Refusal::NodeRemoved), Err(Refusal::Revoked)]
+    );
 
     machine.once(remove()).unwrap();
     assert!([10, 11].iter().all(|id| is_revoked(&machine.state, &Revoked::Key(key(*id))).unwrap()));
@@ -130,9 +169,15 @@ fn only_a_known_key_that_is_not_barred_is_renewed() {
 fn a_removed_metadata_node_exposes_the_issuers_until_they_are_revoked() {
     let mut machine = Machine::with_nodes(0);
     let exposed = |machine: &Machine| {
-        issuers(&machine.state).unwrap().iter().map(|info| info.known_to.is_some()).collect::<Vec<_>>()
+        issuers(&machine.state)
+            .unwrap()
+            .iter()
+            .map(|info| info.known_to.is_some())
+            .collect::<Vec<_>>()
     };
-    let revoke = |machine: &mut Machine, id| machine.once(CheckedRevokeKey { key: key(id), sender: key(99) });
+    let revoke = |machine: &mut Machine, id| {
+        machine.once(CheckedRevokeKey { key: key(id), sender: key(99) })
+    };
 
     machine.once(issuer(1)).unwrap();
     machine.apply(RecordRevocations { entries: vec![Revoked::Member(NodeId(2))] }).unwrap();
@@ -146,8 +191,15 @@ fn a_removed_metadata_node_exposes_the_issuers_until_they_are_revoked() {
     );
 
     assert_eq!(machine.apply(RevokeIssuers { before: key(2) }), Ok(vec![key(1)]));
-    assert_eq!(machine.apply(RevokeIssuers { before: key(1) }), Ok(Vec::new()), "an earlier rotation ends late");
-    assert_eq!((exposed(&machine), query(signing_issuer(&machine.state))), (vec![false], Ok(issuer(2))));
+    assert_eq!(
+        machine.apply(RevokeIssuers { before: key(1) }),
+        Ok(Vec::new()),
+        "an earlier rotation ends late"
+    );
+    assert_eq!(
+        (exposed(&machine), query(signing_issuer(&machine.state))),
+        (vec![false], Ok(issuer(2)))
+    );
     assert_eq!(machine.once(issuer(1)), Err(JoinRefusal::ForeignIssuer.into()));
 }
 
@@ -167,8 +219,14 @@ fn keys_that_the_root_has_certified_become_those_of_their_host() {
     // The machine loses its keys, and gets new ones.
     record(&mut machine, 30, Role::Host, "3").unwrap();
     record(&mut machine, 31, Role::Storage, "7").unwrap();
-    assert_eq!(query(renewable_holder(&machine.state, key(11))), Err(JoinRefusal::UnknownKey.into()));
-    assert_eq!(join(&mut machine, 10, 10, &[(Role::Storage, 13)]), Err(JoinRefusal::UnknownHost.into()));
+    assert_eq!(
+        query(renewable_holder(&machine.state, key(11))),
+        Err(JoinRefusal::UnknownKey.into())
+    );
+    assert_eq!(
+        join(&mut machine, 10, 10, &[(Role::Storage, 13)]),
+        Err(JoinRefusal::UnknownHost.into())
+    );
 
     // The lost keys are refused if they turn up again.
     assert_eq!(record(&mut machine, 10, Role::Host, "3"), Err(Refusal::Revoked));
@@ -183,7 +241,11 @@ fn keys_that_the_root_has_certified_become_those_of_their_host() {
     assert!([30, 31, 34].iter().all(|id| renewable_holder(&machine.state, key(*id)).is_ok()));
 
     machine.once(RemoveHost { name: "oak".into() }).unwrap();
-    assert!([12, 30, 31, 34].iter().all(|id| is_revoked(&machine.state, &Revoked::Key(key(*id))).unwrap()));
+    assert!(
+        [12, 30, 31, 34]
+            .iter()
+            .all(|id| is_revoked(&machine.state, &Revoked::Key(key(*id))).unwrap())
+    );
 }
 
 #[test]
@@ -193,7 +255,10 @@ fn a_backup_has_no_key_of_an_issuer() {
 
     let mut entry = machine.log.last().unwrap().clone();
     entry.command.hide_secrets();
-    assert_eq!(entry.command, Command::SetIssuer(SetIssuer { key: PrivateKey::HIDDEN, ..issuer(1) }));
+    assert_eq!(
+        entry.command,
+        Command::SetIssuer(SetIssuer { key: PrivateKey::HIDDEN, ..issuer(1) })
+    );
 }
 
 /// Returns a cluster whose first host has these disks, of which only the first has registered.
@@ -208,7 +273,10 @@ fn founded(disks: &[(Role, u8)]) -> Machine {
 #[test]
 fn one_copy_is_enough_only_until_the_cluster_has_had_a_second_disk() {
     let write_quorum = |machine: &Machine| quorum(&machine.state, 3).unwrap();
-    assert_eq!(write_quorum(&founded(&[(Role::Storage, 11), (Role::Storage, 12)])), WriteQuorum::anywhere(2));
+    assert_eq!(
+        write_quorum(&founded(&[(Role::Storage, 11), (Role::Storage, 12)])),
+        WriteQuorum::anywhere(2)
+    );
     assert_eq!(write_quorum(&Machine::with_nodes(1)), WriteQuorum::anywhere(2));
 
     let mut machine = founded(&[(Role::Storage, 11)]);
@@ -222,15 +290,24 @@ fn uploads_to_the_only_disk_go_on_after_a_second_one_has_registered_but_need_two
     let mut machine = founded(&[(Role::Storage, 11)]);
     let blob = machine.create(create_request(1, "large"), &[1]).unwrap().blob;
     let small_number = machine.apply(ReserveIds { random: 0 }).unwrap().ids.start;
-    let mut small = SmallBlob { chunk: chunk(0, 9, 0, &[1]), ..super::small_file::small(&machine, small_number) };
+    let mut small = SmallBlob {
+        chunk: chunk(0, 9, 0, &[1]),
+        ..super::small_file::small(&machine, small_number)
+    };
     small.nodes.truncate(1);
     machine.register(2, 2, 2).unwrap();
 
     // After this refusal, the client sends the file again.
-    assert_eq!(machine.once(super::small_file::stored_as("small", small)), Err(Refusal::CopiesLost));
+    assert_eq!(
+        machine.once(super::small_file::stored_as("small", small)),
+        Err(Refusal::CopiesLost)
+    );
 
     let allocation = machine.create(create_request(1, "large"), &[1]).unwrap().first_group.unwrap();
     assert_eq!((allocation.nodes.len(), allocation.write_quorum), (1, WriteQuorum::anywhere(1)));
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1])])];
-    assert_eq!(machine.commit(finished(blob, 1, CHUNK.into(), reports)), Err(Refusal::CopiesPending { chunks: 1 }));
+    assert_eq!(
+        machine.commit(finished(blob, 1, CHUNK.into(), reports)),
+        Err(Refusal::CopiesPending { chunks: 1 })
+    );
 }

@@ -29,8 +29,10 @@ fn imports(source: &str, depth: usize) -> Vec<String> {
 
     let mut items = Vec::new();
     for prefix in ["meta::".to_owned(), "super::".repeat(depth)] {
-        // A `{..}` or `*` import yields an empty name, which matches no layer and so fails the test.
-        let item = |rest: &str| rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+        // A `{..}` or `*` import yields an empty name, which matches no layer and so fails the
+        // test.
+        let item =
+            |rest: &str| rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
         items.extend(code.split(&prefix).skip(1).map(item));
     }
     items
@@ -47,17 +49,23 @@ fn each_folder_imports_only_from_those_before_it() {
         let module = file.strip_prefix(&root).unwrap().with_extension("");
         let folder = module.iter().next().unwrap();
         let own_layer = layers.iter().position(|layer| folder == *layer);
-        let own_layer = own_layer.unwrap_or_else(|| panic!("meta.rs does not list the folder of {}", file.display()));
+        let own_layer = own_layer
+            .unwrap_or_else(|| panic!("meta.rs does not list the folder of {}", file.display()));
 
         for item in imports(&fs::read_to_string(file).unwrap(), module.iter().count()) {
-            assert!(layers[..=own_layer].contains(&item.as_str()), "{} imports meta::{item}", file.display());
+            assert!(
+                layers[..=own_layer].contains(&item.as_str()),
+                "{} imports meta::{item}",
+                file.display()
+            );
         }
     }
 }
 
 #[test]
 fn imports_are_found_in_every_form() {
-    let source = "use crate::meta::log::Entry;\nuse crate::meta::{a, b};\n/// [`crate::meta::Tick`]\nuse super::path;\n\
-                  use super::super::tree::list;\nfn f() { crate::meta::stat() }";
+    let source = "use crate::meta::log::Entry;\nuse crate::meta::{a, b};\n/// \
+                  [`crate::meta::Tick`]\nuse super::path;\nuse super::super::tree::list;\nfn f() \
+                  { crate::meta::stat() }";
     assert_eq!(imports(source, 2), ["log", "", "stat", "tree"]);
 }

@@ -19,7 +19,12 @@ fn machine_with<'a>(names: impl IntoIterator<Item = &'a String>) -> (Machine, Ve
 }
 
 fn level(machine: &Machine, prefix: &str, after: Option<&str>, limit: u32) -> EntryPage {
-    let request = ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: after.map(Into::into), limit };
+    let request = ListLevel {
+        start: InodeId::ROOT,
+        prefix: prefix.into(),
+        after: after.map(Into::into),
+        limit,
+    };
     list_level(&machine.state, &request).unwrap()
 }
 
@@ -61,11 +66,14 @@ proptest! {
 
 #[test]
 fn a_level_is_read_page_by_page_without_reading_below_it() {
-    let names: Vec<String> =
-        (0..300).flat_map(|i| [format!("d/{i:03}/x/{i}"), format!("d/{i:03}/y"), format!("d/f{i:03}")]).collect();
+    let names: Vec<String> = (0..300)
+        .flat_map(|i| [format!("d/{i:03}/x/{i}"), format!("d/{i:03}/y"), format!("d/f{i:03}")])
+        .collect();
     let (machine, _) = machine_with(&names);
-    let expected: Vec<String> =
-        (0..300).map(|i| format!("d/{i:03}/")).chain((0..300).map(|i| format!("d/f{i:03}"))).collect();
+    let expected: Vec<String> = (0..300)
+        .map(|i| format!("d/{i:03}/"))
+        .chain((0..300).map(|i| format!("d/f{i:03}")))
+        .collect();
 
     for limit in [1, 7, 128, 1000] {
         let mut listed_names = Vec::new();
@@ -73,7 +81,10 @@ fn a_level_is_read_page_by_page_without_reading_below_it() {
         loop {
             machine.state.gets.set(0);
             let page = level(&machine, "d/", after.as_deref(), limit);
-            assert!(machine.state.gets.get() <= page.entries.len() + 2, "a directory is not looked into");
+            assert!(
+                machine.state.gets.get() <= page.entries.len() + 2,
+                "a directory is not looked into"
+            );
             listed_names.extend(texts(&page));
             after = listed_names.last().cloned();
             if !page.more {
@@ -95,7 +106,8 @@ fn a_level_is_read_page_by_page_without_reading_below_it() {
 #[test]
 fn a_page_of_the_longest_entries_fits_a_message() {
     let part = "x".repeat(COMPONENT_BYTES_MAX - 4);
-    let names: Vec<String> = (0..400).map(|i| format!("{part}/{part}/{part}/{part}{i:04}")).collect();
+    let names: Vec<String> =
+        (0..400).map(|i| format!("{part}/{part}/{part}/{part}{i:04}")).collect();
     let (machine, _) = machine_with(&names);
 
     let page = level(&machine, &format!("{part}/{part}/{part}/"), None, u32::MAX);
@@ -111,8 +123,14 @@ fn uploads(
     limit: u32,
 ) -> (Vec<(String, u64)>, bool) {
     let after = after.map(|(text, blob)| (name(text), blob));
-    let page = machine.access().list_uploads(&ListUploads { prefix: prefix.into(), after, limit }).unwrap();
-    (page.uploads.into_iter().map(|upload| (upload.name.to_string(), upload.blob.0)).collect(), page.more)
+    let page = machine
+        .access()
+        .list_uploads(&ListUploads { prefix: prefix.into(), after, limit })
+        .unwrap();
+    (
+        page.uploads.into_iter().map(|upload| (upload.name.to_string(), upload.blob.0)).collect(),
+        page.more,
+    )
 }
 
 #[test]
@@ -127,15 +145,22 @@ fn open_uploads_are_listed_by_name_newest_first_until_they_are_committed() {
     machine.now = 5_000;
     machine.upload("b/e", 1);
 
-    let all_uploads =
-        [("a", 2), ("b", 4), ("b/c", 3), ("b/c", 1), ("b/c/d", 5)].map(|(text, id)| (text.to_owned(), id));
+    let all_uploads = [("a", 2), ("b", 4), ("b/c", 3), ("b/c", 1), ("b/c/d", 5)]
+        .map(|(text, id)| (text.to_owned(), id));
     assert_eq!(uploads(&machine, "", None, 10), (all_uploads.to_vec(), false));
     assert_eq!(uploads(&machine, "b/", None, 10), (all_uploads[2..].to_vec(), false));
-    assert_eq!(uploads(&machine, "b/c", Some(("b/c", BlobNumber(3))), 1), (all_uploads[3..4].to_vec(), true));
-    assert_eq!(uploads(&machine, "b/c", Some(("b/c", BlobNumber(1))), 1), (all_uploads[4..].to_vec(), false));
+    assert_eq!(
+        uploads(&machine, "b/c", Some(("b/c", BlobNumber(3))), 1),
+        (all_uploads[3..4].to_vec(), true)
+    );
+    assert_eq!(
+        uploads(&machine, "b/c", Some(("b/c", BlobNumber(1))), 1),
+        (all_uploads[4..].to_vec(), false)
+    );
     assert_eq!(uploads(&machine, "x", None, 10), (vec![], false));
 
-    let page_request = ListUploads { prefix: "".into(), after: Some((name("b/c"), BlobNumber(3))), limit: 1 };
+    let page_request =
+        ListUploads { prefix: "".into(), after: Some((name("b/c"), BlobNumber(3))), limit: 1 };
     let expected = OpenUpload {
         blob,
         name: name("b/c"),
@@ -171,7 +196,11 @@ fn the_pages_of_open_uploads_have_all_of_them() {
             }
         }
 
-        assert!(listed_uploads.is_sorted_by(|(a, i), (b, j)| (a, std::cmp::Reverse(i)) < (b, std::cmp::Reverse(j))));
+        assert!(
+            listed_uploads.is_sorted_by(
+                |(a, i), (b, j)| (a, std::cmp::Reverse(i)) < (b, std::cmp::Reverse(j))
+            )
+        );
         assert_eq!(listed_uploads.len(), 300, "pages of {limit}");
     }
 }

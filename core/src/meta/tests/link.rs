@@ -17,7 +17,10 @@ fn all_names_of_a_file_have_the_same_inode_and_bytes() {
     machine.link(file.inode, "d/c").unwrap();
     let grown_file = machine.send(append("d/c", 5)).unwrap();
     for text in ["a", "d/b", "d/c"] {
-        assert_eq!(machine.stat(text), Ok(FileInfo { name: name(text), links: 3, ..grown_file.clone() }));
+        assert_eq!(
+            machine.stat(text),
+            Ok(FileInfo { name: name(text), links: 3, ..grown_file.clone() })
+        );
     }
     assert_eq!(machine.totals(), [1, 105, 0, 3], "totals count inodes");
 }
@@ -36,7 +39,10 @@ fn only_the_last_name_takes_its_file_to_the_trash() {
             assert!(machine.names().contains(&machine.by_id(file.inode).unwrap().name.to_string()));
             assert_eq!(machine.remove(text).links, links);
         }
-        assert_eq!((machine.totals(), counters(&machine.state).unwrap().removed_bytes), ([0, 0, 0, 3], 100));
+        assert_eq!(
+            (machine.totals(), counters(&machine.state).unwrap().removed_bytes),
+            ([0, 0, 0, 3], 100)
+        );
 
         machine.wait(delete_grace_ms() - 1);
         machine.reclaim_all();
@@ -58,14 +64,21 @@ fn an_overwrite_of_one_name_leaves_the_others_and_keeps_mode_and_owner() {
 
     let new = machine.send(whole("a", Expect::Revision(file.revision()), 5)).unwrap();
     assert_ne!(new.inode, file.inode);
-    assert_eq!((new.links, new.attributes.mode, new.attributes.owner), (1, Some(0o600.into()), owner));
+    assert_eq!(
+        (new.links, new.attributes.mode, new.attributes.owner),
+        (1, Some(0o600.into()), owner)
+    );
 
     let old = machine.stat("b").unwrap();
     assert_eq!((old.revision(), old.links, old.attributes.mode), (file.revision(), 1, mode));
-    assert_eq!((machine.totals(), machine.trash()), ([2, 105, 0, 3], vec!["a replaced".to_owned()]));
+    assert_eq!(
+        (machine.totals(), machine.trash()),
+        ([2, 105, 0, 3], vec!["a replaced".to_owned()])
+    );
 
     let attributes = AttributeChange { mode: Some(0o644.into()), ..AttributeChange::default() };
-    let new_attributes = machine.send(Commit { attributes, ..whole("a", Expect::Any, 5) }).unwrap().attributes;
+    let new_attributes =
+        machine.send(Commit { attributes, ..whole("a", Expect::Any, 5) }).unwrap().attributes;
     assert_eq!(
         (new_attributes.mode, new_attributes.owner),
         (attributes.mode, owner),
@@ -83,7 +96,11 @@ fn each_name_of_a_file_can_be_moved() {
 
     let listing_before = machine.list("", None, 9);
     machine.once(MoveName { replaces: true, ..move_of("f/a", "f/c") }).unwrap();
-    assert_eq!(machine.list("", None, 9), listing_before, "a move to another name of the file changes nothing");
+    assert_eq!(
+        machine.list("", None, 9),
+        listing_before,
+        "a move to another name of the file changes nothing"
+    );
 
     machine.remove("f/a");
     assert_eq!(machine.by_id(file.inode).unwrap().name, name("f/c"));
@@ -93,11 +110,15 @@ fn each_name_of_a_file_can_be_moved() {
 fn a_link_replaces_a_file_only_on_request() {
     let (mut machine, file) = with_file();
     let other = machine.upload("d/b", 1);
-    for (text, refusal) in [("a", Refusal::NameExists), ("d/b", Refusal::NameExists), ("a/b", Refusal::NameConflict)] {
+    for (text, refusal) in
+        [("a", Refusal::NameExists), ("d/b", Refusal::NameExists), ("a/b", Refusal::NameConflict)]
+    {
         assert_eq!(machine.link(file.inode, text), Err(refusal), "{text}");
     }
 
-    let mut replace = |text| machine.once(MakeLink { inode: file.inode, path: path(text), replaces: true }).map(drop);
+    let mut replace = |text| {
+        machine.once(MakeLink { inode: file.inode, path: path(text), replaces: true }).map(drop)
+    };
     assert_eq!(["d", "d/b", "d/b"].map(&mut replace), [Err(Refusal::NameConflict), Ok(()), Ok(())]);
     assert_eq!([file.inode, other.inode].map(|inode| machine.by_id(inode).unwrap().links), [2, 0]);
 }
@@ -116,7 +137,8 @@ fn a_file_has_a_limited_number_of_names() {
     let mut machine = Machine::with_nodes(3);
     let inode = machine.upload("a", 0).inode;
     let record = INODES.referred(&machine.state, inode).unwrap();
-    let place = InodePlace::Linked { first: record.first_link().unwrap().clone(), count: LINKS_MAX - 1 };
+    let place =
+        InodePlace::Linked { first: record.first_link().unwrap().clone(), count: LINKS_MAX - 1 };
     machine.tamper(|state| INODES.put(state, inode, &InodeRecord { place, ..record }));
 
     assert!(machine.link(inode, "b").is_ok());

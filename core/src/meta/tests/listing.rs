@@ -69,8 +69,9 @@ fn the_pages_of_a_listing_have_all_files() {
 #[test]
 fn a_page_of_the_longest_names_fits_a_message() {
     let component = "x".repeat(COMPONENT_BYTES_MAX - 4);
-    let names: Vec<String> =
-        (0..400).map(|i| format!("{component}/{component}/{component}/{component}{i:04}")).collect();
+    let names: Vec<String> = (0..400)
+        .map(|i| format!("{component}/{component}/{component}/{component}{i:04}"))
+        .collect();
     let (machine, sorted_names) = machine_with(&names);
 
     let page = machine.list("", None, u32::MAX);

@@ -6,7 +6,9 @@ use super::*;
 
 /// Returns the marked directories that an inode belongs to, innermost first.
 fn marked(machine: &Machine, inode: InodeId) -> Vec<InodeId> {
-    mark::of_inode(&machine.state, inode, &inodes::referred(&machine.state, inode).unwrap()).unwrap().0
+    mark::of_inode(&machine.state, inode, &inodes::referred(&machine.state, inode).unwrap())
+        .unwrap()
+        .0
 }
 
 #[test]
@@ -56,8 +58,12 @@ fn a_file_without_a_name_can_be_created_in_a_removed_directory() {
 
     for (directory, ancestors) in [(directory, vec![machine.inode("q")]), (InodeId(777), vec![])] {
         let target = UploadTarget::Nameless(directory);
-        machine.create(CreateBlob { target, ..create_request(directory.0.into(), "a") }, &[1, 2]).unwrap();
-        let file = machine.send(Commit::whole(CommitTarget::Nameless(directory, new_inode()), Expect::Any, 1)).unwrap();
+        machine
+            .create(CreateBlob { target, ..create_request(directory.0.into(), "a") }, &[1, 2])
+            .unwrap();
+        let file = machine
+            .send(Commit::whole(CommitTarget::Nameless(directory, new_inode()), Expect::Any, 1))
+            .unwrap();
         assert_eq!(marked(&machine, file.inode), ancestors);
     }
 }
@@ -73,7 +79,11 @@ fn the_names_of_a_file_stay_below_one_marked_directory() {
     for from in ["q/a", "q/tree/d/b", "q/tree"] {
         assert_eq!(machine.once(move_of(from, "out")), Err(Refusal::CrossesMark), "{from}");
         for paths in [[path(from), path("plain")], [path("plain"), path(from)]] {
-            assert_eq!(machine.once(ExchangeNames { paths, expected: None }), Err(Refusal::CrossesMark), "{from}");
+            assert_eq!(
+                machine.once(ExchangeNames { paths, expected: None }),
+                Err(Refusal::CrossesMark),
+                "{from}"
+            );
         }
     }
 

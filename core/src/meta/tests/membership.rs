@@ -20,14 +20,24 @@ fn a_cluster_is_initialised_once() {
     assert_eq!(machine.apply(initialise(1)), Ok(()));
     assert_eq!(machine.apply(initialise(2)), Err(Refusal::WrongCluster));
     assert_eq!(machine.state.pairs, rows_before);
-    assert_eq!(cluster(&machine.state).unwrap(), Some((ClusterId(1).into(), ClusterSettings::default())));
+    assert_eq!(
+        cluster(&machine.state).unwrap(),
+        Some((ClusterId(1).into(), ClusterSettings::default()))
+    );
 
     let invalid_settings = ClusterSettings { replication: 0, ..settings };
-    let command =
-        Initialise { level: Default::default(), cluster: ClusterId(1), settings: invalid_settings, secret: SECRET };
+    let command = Initialise {
+        level: Default::default(),
+        cluster: ClusterId(1),
+        settings: invalid_settings,
+        secret: SECRET,
+    };
     let key = SettingKey::Replication;
     let violation = InvalidSettings::OutOfBounds { key, value: 0 };
-    assert_eq!(Machine { user: ADMIN, ..Machine::default() }.apply(command), Err(Refusal::Settings(violation)));
+    assert_eq!(
+        Machine { user: ADMIN, ..Machine::default() }.apply(command),
+        Err(Refusal::Settings(violation))
+    );
 }
 
 /// Builds a request to change settings, each given as `name=value`.
@@ -43,13 +53,20 @@ fn settings(machine: &Machine) -> ClusterSettings {
 #[test]
 fn settings_change_together_or_not_at_all() {
     let mut machine = Machine::with_nodes(4);
-    let new_settings = ClusterSettings { replication: 4, heartbeat_interval_ms: 500, ..ClusterSettings::default() };
+    let new_settings = ClusterSettings {
+        replication: 4,
+        heartbeat_interval_ms: 500,
+        ..ClusterSettings::default()
+    };
     let outcome = machine.apply(change(1, 0, &["heartbeat_interval_ms=500ms", "replication=4"]));
     assert_eq!(outcome, Ok(new_settings.clone()));
     assert_eq!(cluster(&machine.state).unwrap(), Some((ClusterId(1).into(), new_settings.clone())));
 
     let contradiction = machine.apply(change(2, 0, &["upload_expiry_ms=1h", "dead_after_ms=1s"]));
-    assert!(matches!(contradiction, Err(Refusal::Settings(InvalidSettings::TooShort { .. }))), "{contradiction:?}");
+    assert!(
+        matches!(contradiction, Err(Refusal::Settings(InvalidSettings::TooShort { .. }))),
+        "{contradiction:?}"
+    );
     let too_many_copies = machine.apply(change(3, 0, &["upload_expiry_ms=1h", "replication=5"]));
     assert_eq!(too_many_copies, Err(Refusal::TooManyCopies { asked: 5, nodes: 4 }));
     for malformed_changes in [&[][..], &["replication=3", "replication=4"]] {
@@ -57,7 +74,10 @@ fn settings_change_together_or_not_at_all() {
     }
 
     assert_eq!(settings(&machine), new_settings);
-    assert_eq!(Machine::default().apply(change(5, 0, &["replication=1"])), Err(Refusal::Unavailable));
+    assert_eq!(
+        Machine::default().apply(change(5, 0, &["replication=1"])),
+        Err(Refusal::Unavailable)
+    );
 }
 
 #[test]
@@ -93,11 +113,19 @@ fn each_start_of_a_node_begins_a_higher_incarnation() {
 
     assert_eq!(counters(&machine.state).unwrap().storage_nodes, 2);
     let record = node(&machine.state, NodeId(7)).unwrap().unwrap();
-    assert_eq!((record.incarnation, record.store, record.generation), (Incarnation(3), StoreId(2), 1));
+    assert_eq!(
+        (record.incarnation, record.store, record.generation),
+        (Incarnation(3), StoreId(2), 1)
+    );
     assert_eq!(node(&machine.state, NodeId(9)).unwrap(), None);
 }
 
-fn set_mode(machine: &mut Machine, request: u128, node: u64, mode: NodeMode) -> Result<(), Refusal> {
+fn set_mode(
+    machine: &mut Machine,
+    request: u128,
+    node: u64,
+    mode: NodeMode,
+) -> Result<(), Refusal> {
     machine.apply(request_key(request, 0).of(SetNodeMode { node: NodeId(node), mode }))
 }
 
@@ -109,7 +137,10 @@ fn enough_nodes_stay_for_the_default_number_of_copies() {
     set_mode(&mut machine, 2, 1, NodeMode::Draining).unwrap();
     machine.register(1, 77, 77).unwrap();
     for mode in [NodeMode::Draining, NodeMode::Removed] {
-        assert_eq!(set_mode(&mut machine, 3, 2, mode), Err(Refusal::NodeNeeded { replication: 3, left: 2 }));
+        assert_eq!(
+            set_mode(&mut machine, 3, 2, mode),
+            Err(Refusal::NodeNeeded { replication: 3, left: 2 })
+        );
     }
 
     set_mode(&mut machine, 4, 1, NodeMode::Active).unwrap();
@@ -121,7 +152,9 @@ fn enough_nodes_stay_for_the_default_number_of_copies() {
 fn a_removed_node_has_no_copies_and_no_key_and_its_number_is_barred_until_it_is_activated() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
-    let has_replica = |machine: &Machine| machine.locate(blob)[0].holders.iter().any(|holder| holder.node == NodeId(1));
+    let has_replica = |machine: &Machine| {
+        machine.locate(blob)[0].holders.iter().any(|holder| holder.node == NodeId(1))
+    };
     let nodes_before = StorageNodes::read(&machine.state).unwrap();
     assert!(has_replica(&machine));
 
@@ -130,12 +163,22 @@ fn a_removed_node_has_no_copies_and_no_key_and_its_number_is_barred_until_it_is_
     assert_eq!((nodes_after.iter().count(), has_replica(&machine)), (3, false));
     assert_ne!(nodes_after.key(NodeId(1)), nodes_before.key(NodeId(1)));
 
-    assert_eq!(machine.register(1, 77, nodes_before.get(NodeId(1)).unwrap().store.0), Err(Refusal::NodeRemoved));
-    assert_eq!(machine.register(1, 77, 77), Err(Refusal::NodeRemoved), "an empty directory does not help");
+    assert_eq!(
+        machine.register(1, 77, nodes_before.get(NodeId(1)).unwrap().store.0),
+        Err(Refusal::NodeRemoved)
+    );
+    assert_eq!(
+        machine.register(1, 77, 77),
+        Err(Refusal::NodeRemoved),
+        "an empty directory does not help"
+    );
 
     set_mode(&mut machine, 2, 1, NodeMode::Active).unwrap();
     machine.register(1, 77, 77).unwrap();
-    assert_eq!((counters(&machine.state).unwrap().storage_nodes, has_replica(&machine)), (4, false));
+    assert_eq!(
+        (counters(&machine.state).unwrap().storage_nodes, has_replica(&machine)),
+        (4, false)
+    );
 }
 
 #[test]

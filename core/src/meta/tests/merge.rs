@@ -27,7 +27,10 @@ fn a_merge_keeps_the_revision_and_the_times() {
     assert_eq!(merged_file, FileInfo { extents: 1, stored_bytes: 100, ..file.clone() });
     assert_eq!(machine.extents(file.revision()), Ok(vec![(blob, 0, 100)]));
     assert_eq!((machine.find(&FileTarget::Inode(InodeId::ROOT)), machine.trash()), (root, vec![]));
-    assert!(machine.send(write(&file, 0..1)).is_ok(), "a writer that expects the revision does not notice");
+    assert!(
+        machine.send(write(&file, 0..1)).is_ok(),
+        "a writer that expects the revision does not notice"
+    );
 }
 
 #[test]
@@ -95,7 +98,10 @@ fn a_merge_is_refused_if_its_base_is_no_part_of_the_current_version() {
 
     let mut after_merge = machine.clone();
     after_merge.send(merge_of(&next_revision, 0..100)).unwrap();
-    assert!(after_merge.send(merge_of(&next_revision, 0..50)).is_ok(), "two clients can merge the same revision");
+    assert!(
+        after_merge.send(merge_of(&next_revision, 0..50)).is_ok(),
+        "two clients can merge the same revision"
+    );
     assert!(after_merge.send(merge_of(&base, 0..100)).is_ok());
 
     after_merge.wait(DISPLACED_KEPT_MS);
@@ -122,7 +128,8 @@ fn much_displaced_data_asks_for_a_backup_when_it_is_freed() {
     let (mut machine, file) = with_file();
     // Start 200 bytes below the amount that triggers a backup.
     let initial_bytes = DISPLACED_BYTES_PER_BACKUP.start() - 200;
-    let totals = inspect::Counters { displaced_bytes: initial_bytes, ..counters(&machine.state).unwrap() };
+    let totals =
+        inspect::Counters { displaced_bytes: initial_bytes, ..counters(&machine.state).unwrap() };
     machine.tamper(|state| COUNTERS.put(state, (), &totals));
 
     let counters_after = |machine: &mut Machine, milliseconds| {
@@ -134,7 +141,11 @@ fn much_displaced_data_asks_for_a_backup_when_it_is_freed() {
 
     machine.upload("deleted", 1);
     machine.remove("deleted");
-    assert_eq!(counters_after(&mut machine, delete_grace_ms()), (initial_bytes, 0), "deleted files do not count");
+    assert_eq!(
+        counters_after(&mut machine, delete_grace_ms()),
+        (initial_bytes, 0),
+        "deleted files do not count"
+    );
 
     machine.send(merge_of(&file, 0..10)).unwrap();
     assert_eq!(

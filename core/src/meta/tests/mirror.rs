@@ -10,8 +10,8 @@ use crate::id::{SessionId, SnapshotId};
 use crate::limit::MIRROR_SNAPSHOTS_MAX;
 use MirrorChange::{Allow, Confirm, Demote, Pause, Promote, Remove, Resume};
 use MirrorRefusal::{
-    Diverged, IsCheckpoint, NeedsForce, NestedRoot, NotEmpty, NotTarget, OtherUser, Paused, ReadOnly, RoundOpen,
-    Superseded, TooManySnapshots, Unconfirmed,
+    Diverged, IsCheckpoint, NeedsForce, NestedRoot, NotEmpty, NotTarget, OtherUser, Paused,
+    ReadOnly, RoundOpen, Superseded, TooManySnapshots, Unconfirmed,
 };
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
@@ -28,12 +28,20 @@ fn refused<T>(refusal: MirrorRefusal) -> Result<T, Refusal> {
 
 /// Builds the change that makes a directory a mirror target.
 ///
-/// `common` is a snapshot that both sites have. `keep` names a snapshot that saves the current contents.
+/// `common` is a snapshot that both sites have. `keep` names a snapshot that saves the current
+/// contents.
 fn add(common: Option<SnapshotId>, keep: Option<&str>) -> MirrorChange {
     let source = MirrorSource { cluster: ClusterId(2), root: InodeId(7) };
     let user = SITE.to_owned();
     let keep = keep.map(str::to_owned);
-    MirrorChange::Add(NewTarget { source, user, pace: MirrorPace::default(), needs_schedule: false, common, keep })
+    MirrorChange::Add(NewTarget {
+        source,
+        user,
+        pace: MirrorPace::default(),
+        needs_schedule: false,
+        common,
+        keep,
+    })
 }
 
 impl Machine {
@@ -55,7 +63,9 @@ impl Machine {
     }
 
     fn step(&mut self, session: SessionId, step: RoundStep) -> Result<(), Refusal> {
-        self.in_session(session, |machine| machine.once(AdvanceMirror { directory: by_name("r"), step }))
+        self.in_session(session, |machine| {
+            machine.once(AdvanceMirror { directory: by_name("r"), step })
+        })
     }
 
     fn open_session(&mut self) -> SessionId {
@@ -70,7 +80,11 @@ impl Machine {
     }
 
     /// Runs a whole round, in which `requests` changes the target.
-    fn run_round(&mut self, goal: MirrorGoal, requests: impl FnOnce(&mut Machine)) -> Result<(), Refusal> {
+    fn run_round(
+        &mut self,
+        goal: MirrorGoal,
+        requests: impl FnOnce(&mut Machine),
+    ) -> Result<(), Refusal> {
         let session = self.begin(goal)?;
         self.in_session(session, requests);
         self.step(session, RoundStep::Complete)
@@ -145,7 +159,13 @@ fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
         },
         |machine, _| {
             let extended = Some(ExtendedChange { name: "user.a".to_owned(), value: Some(vec![1]) });
-            machine.once(SetAttributes { target: by_name("r/d/a"), change: Default::default(), extended }).map(drop)
+            machine
+                .once(SetAttributes {
+                    target: by_name("r/d/a"),
+                    change: Default::default(),
+                    extended,
+                })
+                .map(drop)
         },
         |machine, _| machine.create(create_request(9, "r/new"), &[1, 2, 3]).map(drop),
     ];
@@ -165,7 +185,10 @@ fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
         // An administrator may still make changes that leave the mirrored contents as they are.
         machine.send(merge_of(&file, 0..30)).unwrap();
         machine.grant("/", user("alice"), "all").unwrap();
-        assert_eq!(machine.by("alice", |machine| machine.send(merge_of(&file, 0..30))), refused(ReadOnly));
+        assert_eq!(
+            machine.by("alice", |machine| machine.send(merge_of(&file, 0..30))),
+            refused(ReadOnly)
+        );
         machine.grant("r/d", user("alice"), "all").unwrap();
         machine.set_quota("r/empty", bytes(1));
         machine.once(SetReplication { target: by_name("r/d/a"), copies: Some(2) }).unwrap();
@@ -178,7 +201,9 @@ fn a_read_only_root_refuses_every_change_of_its_files_and_allows_the_rest() {
 #[test]
 fn only_the_newest_run_changes_a_target_and_only_during_its_round() {
     let mut machine = with_target();
-    let create = |machine: &mut Machine, session| machine.in_session(session, |machine| machine.create_empty("r/new"));
+    let create = |machine: &mut Machine, session| {
+        machine.in_session(session, |machine| machine.create_empty("r/new"))
+    };
     let [old_session, new_session] = [(); 2].map(|()| machine.begin(goal(2)).unwrap());
     assert_eq!(
         (create(&mut machine, old_session), machine.step(old_session, RoundStep::Complete)),
@@ -186,7 +211,10 @@ fn only_the_newest_run_changes_a_target_and_only_during_its_round() {
     );
 
     machine.change_role(Pause).unwrap();
-    assert_eq!((create(&mut machine, new_session), machine.begin(goal(2))), (refused(ReadOnly), refused(Paused)));
+    assert_eq!(
+        (create(&mut machine, new_session), machine.begin(goal(2))),
+        (refused(ReadOnly), refused(Paused))
+    );
 
     machine.change_role(Resume).unwrap();
     let last_session = machine.begin(goal(2)).unwrap();
@@ -220,7 +248,9 @@ fn an_open_round_is_finished_or_restored_before_anything_else() {
     machine.in_session(session, |machine| machine.make_directory(9, &work_directory)).unwrap();
     assert_eq!(machine.step(session, RoundStep::Complete), refused(RoundOpen));
 
-    machine.in_session(session, |machine| machine.remove_directory(10, &work_directory, false)).unwrap();
+    machine
+        .in_session(session, |machine| machine.remove_directory(10, &work_directory, false))
+        .unwrap();
     machine.step(session, RoundStep::Restore).unwrap();
     machine.step(session, RoundStep::Complete).unwrap();
     assert_eq!(machine.target().checkpoint.unwrap().goal, goal(1));
@@ -238,7 +268,10 @@ fn the_checkpoint_has_the_id_of_its_goal_and_stays_only_if_it_is_held() {
         machine.run_round(goal(id), |_| ()).unwrap();
     }
 
-    let snapshots = machine.access().list_snapshots(&ListSnapshots { directory: by_name("r"), after: None }).unwrap();
+    let snapshots = machine
+        .access()
+        .list_snapshots(&ListSnapshots { directory: by_name("r"), after: None })
+        .unwrap();
     assert_eq!(
         Vec::from_iter(snapshots.iter().map(|snapshot| (&snapshot.name[..], snapshot.id.0))),
         [(&held_name[..], 1), (LATEST_SNAPSHOT, 3)]
@@ -264,7 +297,11 @@ fn the_schedule_of_a_target_takes_only_complete_rounds() {
     }
 
     machine.access().stat(&by_name(&format!("r/.snapshots/{scheduled_name}/d/a"))).unwrap();
-    assert!(machine.by(SITE, |machine| machine.act("r", &scheduled_name, SnapshotAction::Delete)).is_err());
+    assert!(
+        machine
+            .by(SITE, |machine| machine.act("r", &scheduled_name, SnapshotAction::Delete))
+            .is_err()
+    );
 }
 
 #[test]
@@ -277,8 +314,16 @@ fn a_round_passes_marks_and_its_quotas_are_checked_at_its_end() {
     machine.in_session(session, |machine| {
         machine.link(file.inode, "r/b").unwrap();
         machine.rename(9, "r/b", "r/d/b").unwrap();
-        machine.create(CreateBlob { size_hint: Some(100), ..create_request(9, "r/d/large") }, &[1, 2, 3]).unwrap();
-        assert_eq!(excess(machine.send(whole("r/d/large", Expect::Absent, 100)).map(drop)).limit, 50);
+        machine
+            .create(
+                CreateBlob { size_hint: Some(100), ..create_request(9, "r/d/large") },
+                &[1, 2, 3],
+            )
+            .unwrap();
+        assert_eq!(
+            excess(machine.send(whole("r/d/large", Expect::Absent, 100)).map(drop)).limit,
+            50
+        );
         machine.send(whole("r/d/large", Expect::Absent, 35)).unwrap();
         assert_eq!(machine.rename(10, "r/empty", "out"), Err(Refusal::CrossesMark));
     });
@@ -319,12 +364,19 @@ fn only_a_round_sets_facts_exactly() {
     machine.run_round(goal(2), set).unwrap();
 
     let file = machine.access().stat(&by_name("r/.snapshots/latest/d/a")).unwrap();
-    let trace = machine.access().trace_inode(TraceInode { revision: file.revision() }).unwrap().unwrap();
-    assert_eq!((file.attributes, &trace.name[..], trace.digests), (facts.attributes, &b"d/a"[..], facts.digests));
+    let trace =
+        machine.access().trace_inode(TraceInode { revision: file.revision() }).unwrap().unwrap();
+    assert_eq!(
+        (file.attributes, &trace.name[..], trace.digests),
+        (facts.attributes, &b"d/a"[..], facts.digests)
+    );
 
     for inode in [outside_facts.inode, InodeId::ROOT] {
         assert_eq!(
-            machine.access().trace_inode(TraceInode { revision: Revision { inode, ..file.revision() } }).unwrap(),
+            machine
+                .access()
+                .trace_inode(TraceInode { revision: Revision { inode, ..file.revision() } })
+                .unwrap(),
             None
         );
     }
@@ -341,13 +393,17 @@ fn the_user_of_a_source_keeps_a_few_snapshots_and_can_change_nothing_else() {
 
     let names = machine.snapshot_names("r");
     machine.by(SITE, |machine| {
-        assert!(machine.act("r", "other", SnapshotAction::Delete).is_err() && machine.delete(9, "r/d/a").is_err());
+        assert!(
+            machine.act("r", "other", SnapshotAction::Delete).is_err()
+                && machine.delete(9, "r/d/a").is_err()
+        );
         assert!(machine.act("r", &names[1], SnapshotAction::Hold).is_err());
         machine.act("r", &names[1], SnapshotAction::Delete).unwrap();
     });
 
     machine.grant("r", user("alice"), "all").unwrap();
-    let by_alice = machine.by("alice", |machine| machine.once(TakeMirrorSnapshot { directory: by_name("r") }));
+    let by_alice =
+        machine.by("alice", |machine| machine.once(TakeMirrorSnapshot { directory: by_name("r") }));
     assert_eq!(by_alice, refused(OtherUser));
 
     machine.change_role(Demote).unwrap();
@@ -411,7 +467,11 @@ fn after_a_recovery_a_root_with_a_role_waits_for_an_administrator() {
     target.change_role(Resume).unwrap();
 
     let results = |source: &mut Machine, target: &mut Machine| {
-        [source.create_empty("r/new"), source.take_for_mirror().map(drop), target.begin(goal(2)).map(drop)]
+        [
+            source.create_empty("r/new"),
+            source.take_for_mirror().map(drop),
+            target.begin(goal(2)).map(drop),
+        ]
     };
     assert_eq!(results(&mut source, &mut target), [(); 3].map(|()| refused(Unconfirmed)));
 
@@ -430,7 +490,13 @@ fn a_target_has_no_nested_root_and_no_versioning() {
     let acl = BucketAcl::new();
     machine.once(SetBucketLimit { user: SITE.to_owned(), buckets: 1 }).unwrap();
     machine.rename(9, "r", "pics/r").unwrap();
-    let create = CreateBucket { name: "pics".parse().unwrap(), owner, adopts: true, has_locking: false, acl };
+    let create = CreateBucket {
+        name: "pics".parse().unwrap(),
+        owner,
+        adopts: true,
+        has_locking: false,
+        acl,
+    };
     let bucket = machine.once(create).unwrap().directory;
 
     let enable = ChangeBucket { bucket, change: BucketChange::Versioning(Versioning::Enabled) };
@@ -452,7 +518,9 @@ fn a_target_has_no_nested_root_and_no_versioning() {
 fn the_whole_tree_of_a_new_cluster_can_be_a_target() {
     let mut machine = Machine::checked();
     machine.once(AddUser { name: SITE.to_owned(), home: None }).unwrap();
-    machine.once(ChangeMirror { directory: FileTarget::Inode(InodeId::ROOT), change: add(None, None) }).unwrap();
+    machine
+        .once(ChangeMirror { directory: FileTarget::Inode(InodeId::ROOT), change: add(None, None) })
+        .unwrap();
     assert_eq!(machine.create_empty("a"), refused(ReadOnly));
 }
 
@@ -491,7 +559,10 @@ fn the_user_of_a_mirror_has_only_its_own_grants_and_ends_with_its_target() {
     machine.make_directory(1, "r").unwrap();
 
     machine.grant("/", Principal::Group(EVERYONE.to_owned()), "all").unwrap();
-    assert!(matches!(machine.by(SITE, |machine| machine.create_empty("a")), Err(Refusal::AccessDenied { .. })));
+    assert!(matches!(
+        machine.by(SITE, |machine| machine.create_empty("a")),
+        Err(Refusal::AccessDenied { .. })
+    ));
 
     machine.grant("r", user(SITE), "list,read,write").unwrap();
     machine.change_role(add(None, None)).unwrap();
@@ -499,12 +570,17 @@ fn the_user_of_a_mirror_has_only_its_own_grants_and_ends_with_its_target() {
 
     let session = machine.open_session();
     let inode = machine.inode("r/f");
-    let locks = Some(vec![Lock { process: 1, kind: LockKind::Flock, mode: LockMode::Shared, range: 0..1 }]);
-    let claim = machine.by(SITE, |machine| machine.apply(SetClaim { session, inode, number: 1, locks }));
+    let locks =
+        Some(vec![Lock { process: 1, kind: LockKind::Flock, mode: LockMode::Shared, range: 0..1 }]);
+    let claim =
+        machine.by(SITE, |machine| machine.apply(SetClaim { session, inode, number: 1, locks }));
     assert_eq!(claim.map(drop), Err(Refusal::NotPermitted));
 
     machine.change_role(Promote { is_forced: true }).unwrap();
-    assert!(matches!(machine.by(SITE, |machine| machine.create_empty("r/a")), Err(Refusal::UserDisabled { .. })));
+    assert!(matches!(
+        machine.by(SITE, |machine| machine.create_empty("r/a")),
+        Err(Refusal::UserDisabled { .. })
+    ));
 }
 
 #[test]
@@ -516,9 +592,17 @@ fn a_lookup_says_that_a_name_is_read_only() {
         *lookup.is_read_only
     };
 
-    let targets =
-        [by_name("r"), by_name("r/d/a"), by_name("r/new/x"), FileTarget::Inode(machine.inode("r/d/a")), by_name("out")];
-    assert_eq!(targets.clone().map(|target| is_read_only(&machine, target)), [true, true, true, true, false]);
+    let targets = [
+        by_name("r"),
+        by_name("r/d/a"),
+        by_name("r/new/x"),
+        FileTarget::Inode(machine.inode("r/d/a")),
+        by_name("out"),
+    ];
+    assert_eq!(
+        targets.clone().map(|target| is_read_only(&machine, target)),
+        [true, true, true, true, false]
+    );
 
     machine.change_role(Promote { is_forced: true }).unwrap();
     assert_eq!(targets.map(|target| is_read_only(&machine, target)), [false; 5]);
@@ -542,15 +626,22 @@ fn a_target_is_late_unless_a_process_fills_it_for_the_first_time() {
     };
     failing.clean();
     assert!(
-        failing.failure.as_ref().is_some_and(|failure| failure.message.len() <= 512 && !failure.message.contains('\n'))
+        failing
+            .failure
+            .as_ref()
+            .is_some_and(|failure| failure.message.len() <= 512 && !failure.message.contains('\n'))
     );
 
-    assert_eq!([fault(&empty, None), fault(&filled, None), fault(&filled, Some(failing))], [None, None, Some(Fails)]);
+    assert_eq!(
+        [fault(&empty, None), fault(&filled, None), fault(&filled, Some(failing))],
+        [None, None, Some(Fails)]
+    );
 
     for machine in [&mut empty, &mut filled] {
         machine.wait(HOUR_MS);
     }
-    let faults = [fault(&empty, None), fault(&empty, Some(working.clone())), fault(&filled, Some(working))];
+    let faults =
+        [fault(&empty, None), fault(&empty, Some(working.clone())), fault(&filled, Some(working))];
     assert_eq!(faults, [Some(Late), None, Some(Late)]);
 }
 
@@ -567,8 +658,11 @@ fn a_change_needs_the_right_role_and_a_source_has_few_users() {
     for number in 1..=crate::limit::MIRROR_USERS_MAX {
         let name = format!("site-{number}");
         machine.once(AddUser { name: name.clone(), home: None }).unwrap();
-        let expected =
-            if number < crate::limit::MIRROR_USERS_MAX { Ok(()) } else { refused(MirrorRefusal::TooManyUsers) };
+        let expected = if number < crate::limit::MIRROR_USERS_MAX {
+            Ok(())
+        } else {
+            refused(MirrorRefusal::TooManyUsers)
+        };
         assert_eq!(machine.change_role(Allow(name)), expected);
     }
 }

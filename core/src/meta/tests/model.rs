@@ -68,10 +68,18 @@ impl Model {
     pub fn apply(&mut self, Entry { request, command, .. }: &Entry) -> Result<Outcome, Refusal> {
         // Answer a retry with the stored result.
         if let Some(key) = request {
-            match self.results.get(&key.id).filter(|result| self.now - result.applied_at <= REQUEST_KEPT_MS) {
-                Some(result) if result.command_kind == discriminant(command) => return Ok(result.outcome.clone()),
+            match self
+                .results
+                .get(&key.id)
+                .filter(|result| self.now - result.applied_at <= REQUEST_KEPT_MS)
+            {
+                Some(result) if result.command_kind == discriminant(command) => {
+                    return Ok(result.outcome.clone());
+                }
                 Some(_) => return Err(Refusal::Malformed),
-                None if self.now - key.first_tried.0 > REQUEST_KEPT_MS => return Err(Refusal::OutcomeUnknown),
+                None if self.now - key.first_tried.0 > REQUEST_KEPT_MS => {
+                    return Err(Refusal::OutcomeUnknown);
+                }
                 None => {}
             }
         }
@@ -80,8 +88,11 @@ impl Model {
         let mut next_state = self.clone();
         let outcome = next_state.execute(command)?;
         if let Some(key) = request {
-            let result =
-                StoredResult { applied_at: self.now, command_kind: discriminant(command), outcome: outcome.clone() };
+            let result = StoredResult {
+                applied_at: self.now,
+                command_kind: discriminant(command),
+                outcome: outcome.clone(),
+            };
             next_state.results.insert(key.id, result);
         }
 
@@ -97,14 +108,18 @@ impl Model {
             Command::ReserveIds(_) => Ok(Outcome::ReserveIds(self.reserve())),
             Command::CheckedCommit(commit) => self.commit(commit).map(Outcome::CheckedCommit),
             Command::DeleteFile(request) => self.delete(request).map(Outcome::DeleteFile),
-            Command::DeleteFiles(DeleteFiles { files }) => {
-                Ok(Outcome::DeleteFiles(files.iter().map(|file| self.delete(file).is_ok()).collect()))
-            }
+            Command::DeleteFiles(DeleteFiles { files }) => Ok(Outcome::DeleteFiles(
+                files.iter().map(|file| self.delete(file).is_ok()).collect(),
+            )),
             Command::MoveName(request) => self.rename(request).map(Outcome::MoveName),
             Command::ExchangeNames(request) => self.exchange(request).map(Outcome::ExchangeNames),
             Command::MakeLink(request) => self.link(request).map(Outcome::MakeLink),
-            Command::MakeDirectory(request) => self.make_directory(request).map(Outcome::MakeDirectory),
-            Command::RemoveDirectory(request) => self.remove_directory(request).map(Outcome::RemoveDirectory),
+            Command::MakeDirectory(request) => {
+                self.make_directory(request).map(Outcome::MakeDirectory)
+            }
+            Command::RemoveDirectory(request) => {
+                self.remove_directory(request).map(Outcome::RemoveDirectory)
+            }
             Command::Purge(request) => Ok(Outcome::Purge(self.purge(request))),
             Command::ReclaimSpace(command) => Ok(Outcome::ReclaimSpace(self.reclaim(command))),
             Command::RecordCopies(RecordCopies { reporter, reports, .. }) => {
@@ -130,10 +145,14 @@ pub fn comparable(outcome: Outcome) -> Outcome {
             Outcome::CheckedCommit(Committed { file: comparable_file(result.file), ..result })
         }
         Outcome::DeleteFile(file) => Outcome::DeleteFile(comparable_file(file)),
-        Outcome::MoveName(MovedName::File(file)) => Outcome::MoveName(MovedName::File(comparable_file(file))),
+        Outcome::MoveName(MovedName::File(file)) => {
+            Outcome::MoveName(MovedName::File(comparable_file(file)))
+        }
         Outcome::ExchangeNames(entries) => Outcome::ExchangeNames(entries.map(comparable_entry)),
         Outcome::MakeLink(entry) => Outcome::MakeLink(comparable_entry(entry)),
-        Outcome::MakeDirectory(directory) => Outcome::MakeDirectory(comparable_directory(directory)),
+        Outcome::MakeDirectory(directory) => {
+            Outcome::MakeDirectory(comparable_directory(directory))
+        }
         other => other,
     }
 }

@@ -28,7 +28,13 @@ fn digests(content: u8) -> Digests {
 }
 
 fn new_bucket(name: &str) -> CreateBucket {
-    CreateBucket { name: name.parse().unwrap(), owner: None, adopts: false, has_locking: false, acl: BucketAcl::new() }
+    CreateBucket {
+        name: name.parse().unwrap(),
+        owner: None,
+        adopts: false,
+        has_locking: false,
+        acl: BucketAcl::new(),
+    }
 }
 
 impl Machine {
@@ -41,7 +47,12 @@ impl Machine {
     }
 
     /// Creates an access key for a user, optionally with an imported secret.
-    fn add_key(&mut self, id: &str, user: &str, imported: Option<&str>) -> Result<AccessKeyInfo, Refusal> {
+    fn add_key(
+        &mut self,
+        id: &str,
+        user: &str,
+        imported: Option<&str>,
+    ) -> Result<AccessKeyInfo, Refusal> {
         let id = id.parse().unwrap();
         let imported = imported.map(|secret| secret.parse().unwrap());
         let request = CreateAccessKey { id, user: Some(user.to_owned()), imported };
@@ -101,10 +112,16 @@ impl Bucket {
 
     /// Uploads `size` bytes, and commits them to the target.
     fn store(&mut self, target: CommitTarget, size: u64) -> Result<Committed, Refusal> {
-        let commit = self.machine.as_admin(|machine| machine.stage(Commit::whole(target, Expect::Any, size)));
+        let commit = self
+            .machine
+            .as_admin(|machine| machine.stage(Commit::whole(target, Expect::Any, size)));
 
         // The administrator opened the upload, and only an upload's owner may commit it.
-        if size > 0 { self.machine.as_admin(|machine| machine.once(commit)) } else { self.machine.once(commit) }
+        if size > 0 {
+            self.machine.as_admin(|machine| machine.once(commit))
+        } else {
+            self.machine.once(commit)
+        }
     }
 
     fn put_with(&mut self, object: NewObject) -> Result<StoredObject, Refusal> {
@@ -116,8 +133,17 @@ impl Bucket {
         self.put_with(self.object(key, content)).unwrap().version
     }
 
-    fn delete_with(&mut self, key: &str, version: Option<ObjectVersion>, bypasses_governance: bool) -> DeletionResult {
-        let objects = vec![DeleteObject { key: self.key(key), version, condition: ObjectCondition::default() }];
+    fn delete_with(
+        &mut self,
+        key: &str,
+        version: Option<ObjectVersion>,
+        bypasses_governance: bool,
+    ) -> DeletionResult {
+        let objects = vec![DeleteObject {
+            key: self.key(key),
+            version,
+            condition: ObjectCondition::default(),
+        }];
         self.machine.once(DeleteObjects { objects, bypasses_governance }).unwrap().remove(0)
     }
 
@@ -126,8 +152,12 @@ impl Bucket {
     }
 
     fn open(&self, key: &str, version: Option<ObjectVersion>) -> Result<OpenedObject, Refusal> {
-        let request =
-            OpenObject { key: self.key(key), version, parts: PartRange { after: 0, limit: 9 }, locates: true };
+        let request = OpenObject {
+            key: self.key(key),
+            version,
+            parts: PartRange { after: 0, limit: 9 },
+            locates: true,
+        };
         let access = query(Access::of(&self.machine.state, &self.machine.caller()))?;
         Ok(query(access.open_object(&request))?.0)
     }
@@ -144,7 +174,10 @@ impl Bucket {
 
     /// Returns all versions as `key=content`, and delete markers as `key=-`.
     fn versions(&self) -> Vec<String> {
-        let page = self.machine.access().list_versions(&ListVersions { keys: self.keys("", "", 1000), after: None });
+        let page = self
+            .machine
+            .access()
+            .list_versions(&ListVersions { keys: self.keys("", "", 1000), after: None });
         let text = |item| match item {
             KeyItem::One(ObjectSummary { key, digests: Some(object_digests), .. }) => {
                 format!("{key}={}", object_digests.etag.digest[0])
@@ -159,7 +192,10 @@ impl Bucket {
     fn start(&mut self, key: &str) -> Multipart {
         let key = self.key(key);
         let properties = ObjectProperties::default();
-        let id = self.machine.once(CreateMultipart { key: key.clone(), properties, checksum: None }).unwrap();
+        let id = self
+            .machine
+            .once(CreateMultipart { key: key.clone(), properties, checksum: None })
+            .unwrap();
         Multipart { id, key }
     }
 
@@ -167,7 +203,9 @@ impl Bucket {
     fn expire(&mut self) {
         let mut pass = LifecyclePass::default();
         let now = self.machine.now;
-        while let Some(command) = pass.advance(&self.machine.state, ClusterTime(now), file_time(now).into()).unwrap() {
+        while let Some(command) =
+            pass.advance(&self.machine.state, ClusterTime(now), file_time(now).into()).unwrap()
+        {
             self.machine.as_admin(|machine| machine.apply(command)).unwrap();
         }
     }
@@ -176,18 +214,23 @@ impl Bucket {
 #[test]
 fn an_edit_clears_the_digests_and_a_whole_copy_keeps_them() {
     let mut bucket = Bucket::new();
-    let file = bucket.store(CommitTarget::Object(Box::new(bucket.object("a", 7))), 10).unwrap().file;
+    let file =
+        bucket.store(CommitTarget::Object(Box::new(bucket.object("a", 7))), 10).unwrap().file;
     assert_eq!(file.attributes.mode, Some(0o644.into()));
 
     bucket.machine.signer = None;
     let etag = |bucket: &Bucket, key| bucket.open(key, None).unwrap().summary.digests.unwrap().etag;
     let copy = bucket.machine.send(copy_of(&file, "pics/b", Expect::Any)).unwrap();
-    let partial_copy = bucket.machine.send(Commit { size: 9, ..copy_of(&file, "pics/c", Expect::Any) }).unwrap();
+    let partial_copy =
+        bucket.machine.send(Commit { size: 9, ..copy_of(&file, "pics/c", Expect::Any) }).unwrap();
     bucket.machine.send(merge_of(&copy, 0..10)).unwrap();
     let edited_file = bucket.machine.send(write(&file, 0..1)).unwrap();
 
-    let expected =
-        [Etag::of_revision(edited_file.revision()), digests(7).etag, Etag::of_revision(partial_copy.revision())];
+    let expected = [
+        Etag::of_revision(edited_file.revision()),
+        digests(7).etag,
+        Etag::of_revision(partial_copy.revision()),
+    ];
     assert_eq!(["a", "b", "c"].map(|key| etag(&bucket, key)), expected);
 }
 
@@ -202,8 +245,13 @@ fn conditions_are_compared_with_the_current_version() {
 
     assert_eq!(put(&mut bucket, Some(EtagPattern::Any), None), Err(Refusal::NotFound));
     assert_eq!(put(&mut bucket, None, Some(EtagPattern::Any)), Ok(()));
-    for (if_match, if_none_match) in [(None, Some(EtagPattern::Any)), (one_of(2), None), (None, one_of(1))] {
-        assert_eq!(put(&mut bucket, if_match, if_none_match), refused(BucketRefusal::ConditionFailed));
+    for (if_match, if_none_match) in
+        [(None, Some(EtagPattern::Any)), (one_of(2), None), (None, one_of(1))]
+    {
+        assert_eq!(
+            put(&mut bucket, if_match, if_none_match),
+            refused(BucketRefusal::ConditionFailed)
+        );
     }
     assert_eq!(put(&mut bucket, one_of(1), one_of(2)), Ok(()));
 
@@ -212,11 +260,20 @@ fn conditions_are_compared_with_the_current_version() {
         version: None,
         condition: ObjectCondition { if_match, ..ObjectCondition::default() },
     };
-    let objects = vec![deletion("a", one_of(2)), deletion("a", one_of(1)), deletion("a", one_of(1))];
-    let results = bucket.machine.once(DeleteObjects { objects, bypasses_governance: false }).unwrap();
+    let objects =
+        vec![deletion("a", one_of(2)), deletion("a", one_of(1)), deletion("a", one_of(1))];
+    let results =
+        bucket.machine.once(DeleteObjects { objects, bypasses_governance: false }).unwrap();
     let failure = Err(BucketRefusal::ConditionFailed);
-    assert!(matches!(&results[..], [first, Ok(Some(_)), last] if [first, last] == [&failure; 2]), "{results:?}");
-    assert_eq!(put(&mut bucket, None, Some(EtagPattern::Any)), Ok(()), "a delete marker is no object");
+    assert!(
+        matches!(&results[..], [first, Ok(Some(_)), last] if [first, last] == [&failure; 2]),
+        "{results:?}"
+    );
+    assert_eq!(
+        put(&mut bucket, None, Some(EtagPattern::Any)),
+        Ok(()),
+        "a delete marker is no object"
+    );
 }
 
 #[test]
@@ -230,21 +287,32 @@ fn every_interface_keeps_versions_and_none_edits_them() {
     let pipe = NewInode::from(FileAttributes { file_type: FileType::Fifo, ..START.into() });
     let pipe = Commit::whole(CommitTarget::Path(path("pics/pipe"), pipe), Expect::Any, 0);
 
-    for commit in
-        [write(&file, 0..1), write(&old, 0..1), rewrite(&file, 1), merge_of(&file, 0..5), append("pics/d/a", 1), pipe]
-    {
+    for commit in [
+        write(&file, 0..1),
+        write(&old, 0..1),
+        rewrite(&file, 1),
+        merge_of(&file, 0..5),
+        append("pics/d/a", 1),
+        pipe,
+    ] {
         assert_eq!(machine.send(commit), refused(BucketRefusal::Sealed));
     }
     for (inode, name) in [(file.inode, "link"), (old.inode, "link"), (outside.inode, "pics/link")] {
         assert_eq!(machine.link(inode, name), refused(BucketRefusal::Sealed));
     }
     for (from, to) in [("pics/d/a", "pics/d/b"), ("pics/d", "d"), ("outside", "pics/d/a")] {
-        assert_eq!(machine.once(MoveName { replaces: true, ..move_of(from, to) }), refused(BucketRefusal::Sealed));
+        assert_eq!(
+            machine.once(MoveName { replaces: true, ..move_of(from, to) }),
+            refused(BucketRefusal::Sealed)
+        );
     }
     assert_eq!(machine.once(move_of("pics", "other")), refused(BucketRefusal::IsBucket));
 
     let is_sealed = |text| machine.access().find_entry(&by_name(text)).unwrap().is_sealed;
-    assert_eq!(["pics", "pics/d/a", "pics/new/b", "outside"].map(is_sealed), [true, true, true, false]);
+    assert_eq!(
+        ["pics", "pics/d/a", "pics/new/b", "outside"].map(is_sealed),
+        [true, true, true, false]
+    );
 
     // The versions survive a deletion through the file interface, and a purge.
     machine.remove("pics/d/a");
@@ -260,7 +328,10 @@ fn every_interface_keeps_versions_and_none_edits_them() {
 fn versions_and_delete_markers_count_against_the_quota() {
     let mut bucket = Bucket::versioned();
     let change = Quota { files: Some(3), bytes: None }.into();
-    bucket.machine.as_admin(|machine| machine.once(SetQuota { target: by_name("pics"), change })).unwrap();
+    bucket
+        .machine
+        .as_admin(|machine| machine.once(SetQuota { target: by_name("pics"), change }))
+        .unwrap();
 
     let first = [1, 2, 3].map(|content| bucket.put("a", content))[0];
     assert!(matches!(bucket.put_with(bucket.object("a", 4)), Err(Refusal::QuotaExceeded(_))));

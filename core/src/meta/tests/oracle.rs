@@ -1,4 +1,5 @@
-//! Runs random histories, and checks that the state machine and a simple model agree, however entries are batched.
+//! Runs random histories, and checks that the state machine and a simple model agree, however
+//! entries are batched.
 
 mod quota;
 mod request;
@@ -26,10 +27,15 @@ struct Run {
 
 impl Run {
     fn new() -> Run {
-        Run { machine: Machine::with_nodes(NODES), model: Model::new(NODES), sizes: BTreeMap::new() }
+        Run {
+            machine: Machine::with_nodes(NODES),
+            model: Model::new(NODES),
+            sizes: BTreeMap::new(),
+        }
     }
 
-    /// Applies a step to the state machine and the model, and returns the result on which they agree.
+    /// Applies a step to the state machine and the model, and returns the result on which they
+    /// agree.
     ///
     /// A mismatch is returned as an error, because panics would make shrinking slow and noisy.
     fn play(&mut self, step: &Step) -> Result<Result<Outcome, Refusal>, TestCaseError> {
@@ -38,9 +44,11 @@ impl Run {
                 self.machine.wait(seconds * 1000);
                 self.model.now = self.machine.now;
 
-                // The model drops all expired results at once, so tick until the state machine has dropped them too.
+                // The model drops all expired results at once, so tick until the state machine has
+                // dropped them too.
                 let is_expired = |oldest: ClusterTime| self.model.now - oldest.0 > REQUEST_KEPT_MS;
-                while counters(&self.machine.state).unwrap().oldest_request.is_some_and(is_expired) {
+                while counters(&self.machine.state).unwrap().oldest_request.is_some_and(is_expired)
+                {
                     self.machine.wait(0);
                 }
             }
@@ -62,9 +70,13 @@ impl Run {
         Ok(outcome)
     }
 
-    /// Returns true if no blob numbers are reserved, or the last reservation is past half its lifetime.
+    /// Returns true if no blob numbers are reserved, or the last reservation is past half its
+    /// lifetime.
     fn needs_blob_numbers(&self) -> bool {
-        self.model.reserved.last().is_none_or(|reservation| reservation.until.0 < self.model.now + RESERVED_IDS_MS / 2)
+        self.model
+            .reserved
+            .last()
+            .is_none_or(|reservation| reservation.until.0 < self.model.now + RESERVED_IDS_MS / 2)
     }
 
     /// Compares the results of all queries about names and inodes.
@@ -73,7 +85,10 @@ impl Run {
         let normalize = |entries: Vec<ListEntry>| {
             Vec::from_iter(entries.into_iter().map(|entry| (entry.text(), comparable_entry(entry))))
         };
-        prop_assert_eq!(normalize(machine.list("", None, 1000).entries), normalize(model.listing()));
+        prop_assert_eq!(
+            normalize(machine.list("", None, 1000).entries),
+            normalize(model.listing())
+        );
         prop_assert_eq!(machine.rows_of(ENTRIES.number()), model.names.len());
         for (text, inode) in &model.names {
             prop_assert_eq!(machine.inode(text), *inode);
@@ -84,10 +99,9 @@ impl Run {
             prop_assert_eq!(entry, model.find(inode).map(comparable_entry), "inode {}", inode);
         }
 
-        let trash_items = machine
-            .deleted("", 3)
-            .into_iter()
-            .map(|item| (item.entry.text().to_string(), item.entry.inode(), item.reason, item.left_ms));
+        let trash_items = machine.deleted("", 3).into_iter().map(|item| {
+            (item.entry.text().to_string(), item.entry.inode(), item.reason, item.left_ms)
+        });
         prop_assert_eq!(trash_items.collect::<Vec<_>>(), model.restorable());
 
         let open_uploads = model.uploads.values().filter(|upload| upload.is_open).count() as u64;
@@ -106,7 +120,8 @@ impl Run {
         }
 
         let files: BTreeSet<InodeId> = sizes.keys().map(|revision| revision.inode).collect();
-        let blobs_by_inode: Vec<_> = files.into_iter().map(|inode| (inode, model.readable_blobs(inode))).collect();
+        let blobs_by_inode: Vec<_> =
+            files.into_iter().map(|inode| (inode, model.readable_blobs(inode))).collect();
         for (blob, upload) in model.uploads.iter().filter(|(_, upload)| !upload.is_open) {
             // A blob can be located only through a file that uses it.
             for (inode, blobs) in &blobs_by_inode {
@@ -131,41 +146,69 @@ impl Run {
             } else {
                 FileStatus::Removed
             };
-            prop_assert_eq!(group_facts(&machine.state, &[(*blob, GroupIndex(0))]).unwrap()[0].purpose, status);
+            prop_assert_eq!(
+                group_facts(&machine.state, &[(*blob, GroupIndex(0))]).unwrap()[0].purpose,
+                status
+            );
         }
 
         let blobs = BLOBS.range(..).keys(&machine.state, 1000).unwrap();
-        prop_assert_eq!(BTreeSet::from_iter(&blobs), model.uploads.keys().chain(&model.freed).collect::<BTreeSet<_>>());
+        prop_assert_eq!(
+            BTreeSet::from_iter(&blobs),
+            model.uploads.keys().chain(&model.freed).collect::<BTreeSet<_>>()
+        );
         let freed = freed_blobs(&machine.state, 0, u64::MAX).unwrap().blobs;
-        prop_assert_eq!(&freed.iter().map(|blob| blob.number).collect::<BTreeSet<_>>(), &model.freed);
+        prop_assert_eq!(
+            &freed.iter().map(|blob| blob.number).collect::<BTreeSet<_>>(),
+            &model.freed
+        );
         Ok(())
     }
 
-    /// Returns each inode's ctime, and a description of the fields whose change must raise the ctime.
+    /// Returns each inode's ctime, and a description of the fields whose change must raise the
+    /// ctime.
     fn inodes(&self) -> BTreeMap<InodeId, (FileTime, String)> {
         let describe = |(id, record): (InodeId, InodeRecord)| {
             let body = match &record.body {
                 InodeBody::File(version, _) => (version.commit.0, version.size),
-                InodeBody::Directory(DirectoryState { entries, subdirectories, .. }) => (*entries, *subdirectories),
+                InodeBody::Directory(DirectoryState { entries, subdirectories, .. }) => {
+                    (*entries, *subdirectories)
+                }
             };
             let place = Some(&record.place).filter(|place| !matches!(place, InodePlace::Trash(_)));
             (id, (record.changed, format!("{:?} {place:?} {body:?}", record.attributes)))
         };
 
-        INODES.range(..).rows(&self.machine.state, 1000).unwrap().into_iter().map(describe).collect()
+        INODES
+            .range(..)
+            .rows(&self.machine.state, 1000)
+            .unwrap()
+            .into_iter()
+            .map(describe)
+            .collect()
     }
 }
 
 /// Checks that the group indexes list the same groups as the model.
 fn check_group_index(machine: &Machine, model: &Model) -> Result<(), TestCaseError> {
-    let groups_in = |range: ScanRange| scan(machine, range, 3).into_iter().map(|(blob, group)| (blob, group.0));
+    let groups_in =
+        |range: ScanRange| scan(machine, range, 3).into_iter().map(|(blob, group)| (blob, group.0));
     for node in (0..NODES + 2).map(NodeId) {
-        prop_assert_eq!(groups_in(ScanRange::OnNode(node)).collect::<BTreeSet<_>>(), model.placed_on(node));
+        prop_assert_eq!(
+            groups_in(ScanRange::OnNode(node)).collect::<BTreeSet<_>>(),
+            model.placed_on(node)
+        );
     }
 
     let (under_replicated, unchecked) = model.needing_repair();
-    prop_assert_eq!(groups_in(ScanRange::Needing(RecordedNeed::Copies)).collect::<BTreeSet<_>>(), under_replicated);
-    prop_assert_eq!(groups_in(ScanRange::Needing(RecordedNeed::Checks)).collect::<BTreeSet<_>>(), unchecked);
+    prop_assert_eq!(
+        groups_in(ScanRange::Needing(RecordedNeed::Copies)).collect::<BTreeSet<_>>(),
+        under_replicated
+    );
+    prop_assert_eq!(
+        groups_in(ScanRange::Needing(RecordedNeed::Checks)).collect::<BTreeSet<_>>(),
+        unchecked
+    );
     Ok(())
 }
 
@@ -187,8 +230,13 @@ fn check_history(steps: &[Step]) -> Result<(), TestCaseError> {
         // Each inode is either unchanged or has a later ctime.
         let inodes_after = run.inodes();
         for (inode, current) in &inodes_after {
-            let is_valid_predecessor = |earlier: &(FileTime, String)| earlier == current || earlier.0 < current.0;
-            prop_assert!(inodes_before.get(inode).is_none_or(is_valid_predecessor), "the ctime of inode {}", inode);
+            let is_valid_predecessor =
+                |earlier: &(FileTime, String)| earlier == current || earlier.0 < current.0;
+            prop_assert!(
+                inodes_before.get(inode).is_none_or(is_valid_predecessor),
+                "the ctime of inode {}",
+                inode
+            );
         }
         inodes_before = inodes_after;
     }
@@ -297,6 +345,9 @@ fn the_random_histories_reach_every_outcome() {
         "Err(LinkToDirectory",
         "Err(MoveIntoItself",
     ] {
-        assert!(reached.iter().any(|reached| reached.starts_with(prefix)), "{prefix} is not reached");
+        assert!(
+            reached.iter().any(|reached| reached.starts_with(prefix)),
+            "{prefix} is not reached"
+        );
     }
 }

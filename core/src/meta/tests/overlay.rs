@@ -6,7 +6,11 @@ use proptest::prelude::*;
 
 fn bound() -> impl Strategy<Value = Bound<Vec<u8>>> {
     let key = vec(0_u8..4, 0..3);
-    prop_oneof![Just(Bound::Unbounded), key.clone().prop_map(Bound::Included), key.prop_map(Bound::Excluded)]
+    prop_oneof![
+        Just(Bound::Unbounded),
+        key.clone().prop_map(Bound::Included),
+        key.prop_map(Bound::Excluded)
+    ]
 }
 
 proptest! {

@@ -21,12 +21,21 @@ fn clients_can_report_only_copies_that_their_nodes_have_confirmed() {
     let blob = machine.open(1, "a");
     let check_proofs = |machine: &Machine, epoch, proofs: Vec<CopyProof>| {
         let chunk = ChunkReport { proofs, ..chunk(3, CHUNK, 0, &[1, 2]) };
-        query(check_reports(&machine.state, &nodes(machine), blob, vec![report(0, epoch, vec![chunk])]))
+        query(check_reports(
+            &machine.state,
+            &nodes(machine),
+            blob,
+            vec![report(0, epoch, vec![chunk])],
+        ))
     };
 
     let valid_proofs = vec![proof(1, blob, 3), proof(2, blob, 3)];
     let result = check_proofs(&machine, 1, valid_proofs.clone()).unwrap();
-    assert_eq!(result, [report(0, 1, vec![chunk(3, CHUNK, 0, &[1, 2])])], "the log needs no proofs");
+    assert_eq!(
+        result,
+        [report(0, 1, vec![chunk(3, CHUNK, 0, &[1, 2])])],
+        "the log needs no proofs"
+    );
 
     for (why, invalid_proofs) in [
         ("no proofs", vec![]),
@@ -38,15 +47,24 @@ fn clients_can_report_only_copies_that_their_nodes_have_confirmed() {
         assert_eq!(check_proofs(&machine, 1, invalid_proofs), Err(Refusal::BadReport), "{why}");
     }
 
-    let wrong_length =
-        vec![report(0, 1, vec![ChunkReport { proofs: valid_proofs.clone(), ..chunk(3, 1, 0, &[1, 2]) }])];
+    let wrong_length = vec![report(
+        0,
+        1,
+        vec![ChunkReport { proofs: valid_proofs.clone(), ..chunk(3, 1, 0, &[1, 2]) }],
+    )];
     let result = query(check_reports(&machine.state, &nodes(&machine), blob, wrong_length));
     assert_eq!(result, Err(Refusal::BadReport), "a quota would count one byte");
-    assert_eq!(check_proofs(&machine, 2, valid_proofs.clone()), Err(Refusal::StaleEpoch { current: Epoch(1) }));
+    assert_eq!(
+        check_proofs(&machine, 2, valid_proofs.clone()),
+        Err(Refusal::StaleEpoch { current: Epoch(1) })
+    );
 
     // Node 2 returns with a new store.
     machine.register(2, 50, 777).unwrap();
-    assert!(check_proofs(&machine, 1, valid_proofs).is_ok(), "the copy is lost, and does not count");
+    assert!(
+        check_proofs(&machine, 1, valid_proofs).is_ok(),
+        "the copy is lost, and does not count"
+    );
 }
 
 #[test]
@@ -62,7 +80,8 @@ fn primaries_can_report_only_copies_that_their_nodes_have_confirmed() {
     };
     let proofs = |nodes: &[u64]| nodes.iter().map(|node| proof(*node, blob, 0)).collect::<Vec<_>>();
 
-    // Only the first report is valid. The others have a wrong proof, a node outside the placement, or a wrong epoch.
+    // Only the first report is valid. The others have a wrong proof, a node outside the placement,
+    // or a wrong epoch.
     let reports = vec![
         (late(&[1, 3]), proofs(&[1, 3])),
         (late(&[1, 3]), proofs(&[1, 2])),
@@ -70,7 +89,10 @@ fn primaries_can_report_only_copies_that_their_nodes_have_confirmed() {
         (LateReport { epoch: Epoch(2), ..late(&[1, 3]) }, proofs(&[1, 3])),
     ];
 
-    assert_eq!(confirmed_copies(&machine.state, &nodes(&machine), reports).unwrap(), [late(&[1, 3])]);
+    assert_eq!(
+        confirmed_copies(&machine.state, &nodes(&machine), reports).unwrap(),
+        [late(&[1, 3])]
+    );
 }
 
 #[test]
@@ -79,15 +101,23 @@ fn a_repaired_copy_counts_only_if_its_node_has_confirmed_it() {
     let blob = machine.upload_blob("a", 1);
     let made = made(blob, 0, 3, 1, None);
     let outcome = |receipt: &Receipt, reporter, proof| {
-        let checked =
-            confirmed_receipts(&machine.state, &nodes(&machine), NodeId(reporter), vec![(receipt.clone(), proof)]);
+        let checked = confirmed_receipts(
+            &machine.state,
+            &nodes(&machine),
+            NodeId(reporter),
+            vec![(receipt.clone(), proof)],
+        );
         checked.unwrap()[0].outcome
     };
 
     assert_eq!(outcome(&made, 1, proof(3, blob, 0)), made.outcome);
     assert_eq!(outcome(&made, 1, proof(1, blob, 0)), OrderOutcome::TargetFailed);
     assert_eq!(outcome(&made, 1, CopyProof::default()), OrderOutcome::TargetFailed);
-    assert_eq!(outcome(&made, 3, CopyProof::default()), made.outcome, "the node has found its own copy");
+    assert_eq!(
+        outcome(&made, 3, CopyProof::default()),
+        made.outcome,
+        "the node has found its own copy"
+    );
     assert_eq!(outcome(&verified(blob, 0), 1, CopyProof::default()), made.outcome);
 }
 
@@ -101,7 +131,9 @@ fn only_recorded_copies_can_be_missing() {
     };
     let is_accepted = |machine: &Machine, reporter, receipt| {
         let receipts = vec![(receipt, CopyProof::default())];
-        !confirmed_receipts(&machine.state, &nodes(machine), NodeId(reporter), receipts).unwrap().is_empty()
+        !confirmed_receipts(&machine.state, &nodes(machine), NodeId(reporter), receipts)
+            .unwrap()
+            .is_empty()
     };
 
     assert!(is_accepted(&machine, 2, missing(blob, 0, 1)));

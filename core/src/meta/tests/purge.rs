@@ -129,7 +129,8 @@ fn a_file_is_purged_with_its_last_name() {
 #[test]
 fn many_files_are_purged_in_pages() {
     let page = FREED_VERSIONS_PER_ENTRY_MAX as u64;
-    for (count, expected) in [(page, vec![(page, false)]), (2 * page + 1, vec![(page, true), (page, true), (1, false)])]
+    for (count, expected) in
+        [(page, vec![(page, false)]), (2 * page + 1, vec![(page, true), (page, true), (1, false)])]
     {
         let mut machine = Machine::with_nodes(3);
         for number in 0..count {
@@ -155,7 +156,8 @@ fn a_page_of_files_is_purged_with_all_their_displaced_versions() {
     for number in 0..FREED_VERSIONS_PER_ENTRY_MAX {
         let mut file = machine.upload(&number.to_string(), 1);
         for _ in 0..2 {
-            file = machine.send(Commit { base: Some(file.revision()), ..rewrite(&file, 1) }).unwrap();
+            file =
+                machine.send(Commit { base: Some(file.revision()), ..rewrite(&file, 1) }).unwrap();
         }
         machine.remove(&number.to_string());
     }
@@ -184,8 +186,12 @@ fn only_an_administrator_purges_what_is_too_young() {
         machine.remove(text);
     }
 
-    let early_purge = machine.by("alice", |machine| machine.once(Purge { prefix: "a".into(), whole_name: false }));
-    assert_eq!((early_purge, machine.purge("b").files), (Err(Refusal::TooYoungToPurge { after_ms: 60_000 }), 1));
+    let early_purge = machine
+        .by("alice", |machine| machine.once(Purge { prefix: "a".into(), whole_name: false }));
+    assert_eq!(
+        (early_purge, machine.purge("b").files),
+        (Err(Refusal::TooYoungToPurge { after_ms: 60_000 }), 1)
+    );
 
     machine.wait(60_000);
     assert_eq!(machine.by("alice", |machine| machine.purge("a")).files, 1);

@@ -32,13 +32,22 @@ impl Machine {
 
     /// Sets the quota of a directory, which is created if it is missing.
     pub fn set_quota(&mut self, text: &str, quota: Quota) {
-        self.once(MakeDirectory { path: path(text), attributes: START.into(), is_exclusive: false }).unwrap();
-        assert_eq!(self.once(SetQuota { target: by_name(text), change: quota.into() }).unwrap().after, quota);
+        self.once(MakeDirectory {
+            path: path(text),
+            attributes: START.into(),
+            is_exclusive: false,
+        })
+        .unwrap();
+        assert_eq!(
+            self.once(SetQuota { target: by_name(text), change: quota.into() }).unwrap().after,
+            quota
+        );
     }
 
     /// Stores a file of `size` bytes.
     ///
-    /// The upload is opened in the root directory, so the quotas of other directories check only the commit.
+    /// The upload is opened in the root directory, so the quotas of other directories check only
+    /// the commit.
     pub fn store(&mut self, text: &str, size: u64) -> Result<FileInfo, Refusal> {
         self.send(whole(text, Expect::Any, size))
     }
@@ -56,7 +65,10 @@ fn a_refusal_names_the_directory_the_limit_and_the_usage() {
     machine.store("q/a/b", 60).unwrap();
 
     let refusal = excess(machine.store("q/c", 41));
-    assert_eq!(refusal.to_string(), "the quota of q/ is exceeded: 60 B of 100 B used, and 41 B more needed");
+    assert_eq!(
+        refusal.to_string(),
+        "the quota of q/ is exceeded: 60 B of 100 B used, and 41 B more needed"
+    );
 
     machine.store("q/c", 40).unwrap();
     machine.store("elsewhere", 1000).unwrap();
@@ -68,7 +80,9 @@ fn every_quota_on_the_path_applies_also_that_of_the_root() {
     machine.set_quota("q/inner", bytes(1000));
     assert_eq!(excess(machine.store("q/inner/a", 101)).directory, "q");
 
-    machine.once(SetQuota { target: FileTarget::Inode(InodeId::ROOT), change: files(2).into() }).unwrap();
+    machine
+        .once(SetQuota { target: FileTarget::Inode(InodeId::ROOT), change: files(2).into() })
+        .unwrap();
     assert_eq!(excess(machine.store("a", 0)).directory, "");
 }
 
@@ -117,7 +131,10 @@ fn unused_bytes_can_reach_twice_the_quota_and_then_a_merge_makes_space() {
 
     let quota = machine.access().list_quotas(&ListQuotas { after: None }).unwrap().quotas.remove(0);
     let names = wasteful_files(&machine.state, &quota).unwrap();
-    assert!(quota.is_wasteful() && names.iter().map(ToString::to_string).eq(["q/c", "q/b", "q/a"]), "{names:?}");
+    assert!(
+        quota.is_wasteful() && names.iter().map(ToString::to_string).eq(["q/c", "q/b", "q/a"]),
+        "{names:?}"
+    );
 
     machine.send(merge_of(&files[0], 0..1)).unwrap();
     machine.store("q/d", 1).unwrap();
@@ -141,7 +158,11 @@ fn below_its_usage_a_quota_allows_what_raises_nothing() {
     machine.set_quota("q", Quota { bytes: Some(1), files: Some(1) });
 
     machine.store("q/a", 100).unwrap();
-    assert_eq!(machine.send(rewrite(&second, 10)), Err(Refusal::TrashFull), "an upload waits for the trash");
+    assert_eq!(
+        machine.send(rewrite(&second, 10)),
+        Err(Refusal::TrashFull),
+        "an upload waits for the trash"
+    );
     machine.wait(crate::limit::PURGE_DELAY_MS);
     machine.reclaim_all();
     machine.send(rewrite(&second, 10)).unwrap();
@@ -176,7 +197,9 @@ fn a_merge_may_exceed_a_quota_but_cannot_be_used_to_store_more_and_more() {
     let merged = machine.send(merge_of(&merged, 2..100)).unwrap();
     excess(machine.send(merge_of(&merged, 3..100)));
 
-    let sparse = machine.send(Commit { ranges: Vec::new(), ..whole("q/sparse", Expect::Any, 1000) }).unwrap();
+    let sparse = machine
+        .send(Commit { ranges: Vec::new(), ..whole("q/sparse", Expect::Any, 1000) })
+        .unwrap();
     excess(machine.send(merge_of(&sparse, 0..1000)));
 }
 
@@ -207,7 +230,8 @@ fn a_move_is_checked_below_the_common_ancestor() {
     machine.once(move_of("q/from/tree", "q/to/tree")).unwrap();
     assert_eq!(excess(machine.once(move_of("q/from/b", "q/to/b"))).directory, "q/to");
 
-    let exchange = |second| ExchangeNames { paths: [path("q/from/b"), path(second)], expected: None };
+    let exchange =
+        |second| ExchangeNames { paths: [path("q/from/b"), path(second)], expected: None };
     excess(machine.once(exchange("q/to/c")));
     machine.once(exchange("q/to/tree")).unwrap();
     assert_eq!([machine.used("q/from").0, machine.used("q/to").0], [60, 60]);
@@ -217,7 +241,8 @@ fn a_move_is_checked_below_the_common_ancestor() {
 fn a_file_without_a_name_must_fit_into_the_quota_of_its_directory() {
     let mut machine = Machine::with_quota(bytes(100));
     let directory = machine.inode("q");
-    let unnamed = |size| Commit::whole(CommitTarget::Nameless(directory, new_inode()), Expect::Any, size);
+    let unnamed =
+        |size| Commit::whole(CommitTarget::Nameless(directory, new_inode()), Expect::Any, size);
 
     excess(machine.send(unnamed(101)));
     let file = machine.send(unnamed(60)).unwrap();

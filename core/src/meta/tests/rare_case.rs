@@ -6,7 +6,9 @@ use super::quota::{bytes, files};
 use super::*;
 use crate::id::{KeyId, NodeName, Role, SessionId};
 use crate::limit::UPLOAD_EXPIRY_MIN_MS;
-use crate::model::{ChangeOwner, DescribeHost, ExcuseMembers, HostDescription, InvitedRole, JoinRefusal, KeyHolder};
+use crate::model::{
+    ChangeOwner, DescribeHost, ExcuseMembers, HostDescription, InvitedRole, JoinRefusal, KeyHolder,
+};
 
 #[test]
 fn a_write_clears_set_id_bits_and_a_file_of_another_type_inherits_no_mode() {
@@ -14,13 +16,17 @@ fn a_write_clears_set_id_bits_and_a_file_of_another_type_inherits_no_mode() {
     machine.upload("a", 1);
 
     for (before, after) in [(0o6755, 0o755), (0o6745, 0o2745)] {
-        machine.set_attributes("a", AttributeChange { mode: Some(before.into()), ..Default::default() });
+        machine.set_attributes(
+            "a",
+            AttributeChange { mode: Some(before.into()), ..Default::default() },
+        );
         machine.set_attributes("a", AttributeChange { clears_set_id: true, ..Default::default() });
         assert_eq!(machine.stat("a").unwrap().attributes.mode, Some(after.into()));
     }
 
     let fifo = FileAttributes { file_type: FileType::Fifo, ..START.into() };
-    let replaced = machine.send(Commit::whole(CommitTarget::Path(path("a"), fifo.into()), Expect::Any, 0));
+    let replaced =
+        machine.send(Commit::whole(CommitTarget::Path(path("a"), fifo.into()), Expect::Any, 0));
     assert_eq!(replaced.unwrap().attributes.mode, None);
 }
 
@@ -30,11 +36,13 @@ fn an_upload_gets_no_credit_for_a_file_that_stays_or_has_left_the_quota() {
     let home = Home { directory: name("d"), quota: bytes(150) };
     machine.once(AddUser { name: "alice".to_owned(), home: Some(home) }).unwrap();
     let file = machine.store("d/a", 100).unwrap();
-    let upload = |nonce, target| CreateBlob { target, size_hint: Some(100), ..create_request(nonce, "d/a") };
+    let upload =
+        |nonce, target| CreateBlob { target, size_hint: Some(100), ..create_request(nonce, "d/a") };
 
     // The replaced file would stay, because it has a second link.
     machine.link(file.inode, "d/b").unwrap();
-    let over_linked_file = machine.create(upload(1, UploadTarget::Replace(path("d/a"))), &[1, 2, 3]);
+    let over_linked_file =
+        machine.create(upload(1, UploadTarget::Replace(path("d/a"))), &[1, 2, 3]);
     assert!(matches!(over_linked_file, Err(Refusal::QuotaExceeded(_))), "{over_linked_file:?}");
 
     // The deleted file no longer counts against the quota.
@@ -56,7 +64,9 @@ fn a_replaced_key_of_a_metadata_node_and_the_key_of_a_removed_node_do_not_join_a
     machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Removed }).unwrap();
     assert_eq!(machine.apply(command.clone()), Err(Refusal::NodeRemoved));
 
-    machine.apply(RecordHolder { key: KeyId([13; 16]), holder: KeyHolder::clone(&holders[1]) }).unwrap();
+    machine
+        .apply(RecordHolder { key: KeyId([13; 16]), holder: KeyHolder::clone(&holders[1]) })
+        .unwrap();
     assert_eq!(machine.apply(command), Err(Refusal::Revoked));
 }
 
@@ -75,9 +85,13 @@ fn the_leader_cannot_take_a_claim_that_is_allowed_or_gone() {
     });
 
     machine.user = ADMIN;
-    let claims = sessions.into_iter().chain([SessionId(99)]).map(|session| (session, inode)).collect();
+    let claims =
+        sessions.into_iter().chain([SessionId(99)]).map(|session| (session, inode)).collect();
     machine.apply(TakeClaims { claims }).unwrap();
-    assert_eq!((machine.rows_of(CLAIMED_BY.number()), machine.rows_of(LOST_CLAIMS.number())), (2, 0));
+    assert_eq!(
+        (machine.rows_of(CLAIMED_BY.number()), machine.rows_of(LOST_CLAIMS.number())),
+        (2, 0)
+    );
 }
 
 #[test]
@@ -90,8 +104,11 @@ fn a_user_learns_no_name_from_a_change_by_id_and_cannot_limit_what_is_missing() 
 
     machine.user = "alice";
     for inode in [directory, file] {
-        let request =
-            SetAttributes { target: FileTarget::Inode(inode), change: AttributeChange::default(), extended: None };
+        let request = SetAttributes {
+            target: FileTarget::Inode(inode),
+            change: AttributeChange::default(),
+            extended: None,
+        };
         let returned_name = match machine.once(request).unwrap() {
             ListEntry::File(file) => file.name,
             ListEntry::Directory(directory) => directory.name,
@@ -99,7 +116,11 @@ fn a_user_learns_no_name_from_a_change_by_id_and_cannot_limit_what_is_missing() 
         assert_eq!(returned_name, FileName::of_nameless(inode));
     }
 
-    assert!(machine.once(SetQuota { target: FileTarget::Inode(InodeId(999)), change: files(1).into() }).is_err());
+    assert!(
+        machine
+            .once(SetQuota { target: FileTarget::Inode(InodeId(999)), change: files(1).into() })
+            .is_err()
+    );
 }
 
 #[test]
@@ -125,7 +146,12 @@ fn an_idle_upload_through_a_gateway_expires_early() {
 
     for (pause_ms, open_uploads) in [(UPLOAD_EXPIRY_MIN_MS - 1, 1), (1, 0)] {
         machine.wait(pause_ms);
-        machine.apply(ReclaimSpace { expired_uploads: vec![UploadNonce(1)], ..ReclaimSpace::default() }).unwrap();
+        machine
+            .apply(ReclaimSpace {
+                expired_uploads: vec![UploadNonce(1)],
+                ..ReclaimSpace::default()
+            })
+            .unwrap();
         assert_eq!(machine.totals()[2], open_uploads);
     }
 }
@@ -139,7 +165,10 @@ fn changes_of_only_the_user_and_of_only_the_group_both_stay() {
         let default = FileOwner { user: 7, group: 8 };
         let change = AttributeChange::default();
         machine.once(ChangeOwner { target: by_name("a"), user, group, default, change }).unwrap();
-        assert_eq!(machine.stat("a").unwrap().attributes.owner.map(|owner| (owner.user, owner.group)), Some(expected));
+        assert_eq!(
+            machine.stat("a").unwrap().attributes.owner.map(|owner| (owner.user, owner.group)),
+            Some(expected)
+        );
     }
 }
 
@@ -148,14 +177,23 @@ fn the_maintenance_of_a_metadata_node_ends_at_its_time_or_when_it_is_cancelled()
     let mut machine = Machine::checked();
     let excuse = |machine: &mut Machine, node, until| {
         machine
-            .apply(ExcuseMembers { nodes: vec![NodeName::metadata(NodeId(node))], until: ClusterTime(until) })
+            .apply(ExcuseMembers {
+                nodes: vec![NodeName::metadata(NodeId(node))],
+                until: ClusterTime(until),
+            })
             .unwrap()
     };
 
-    assert_eq!([excuse(&mut machine, 1, 1000), excuse(&mut machine, 2, 2000)], [ids(&[1]), ids(&[1, 2])]);
+    assert_eq!(
+        [excuse(&mut machine, 1, 1000), excuse(&mut machine, 2, 2000)],
+        [ids(&[1]), ids(&[1, 2])]
+    );
 
     machine.wait(1000);
-    assert_eq!([excuse(&mut machine, 3, 2000), excuse(&mut machine, 2, 0)], [ids(&[2, 3]), ids(&[3])]);
+    assert_eq!(
+        [excuse(&mut machine, 3, 2000), excuse(&mut machine, 2, 0)],
+        [ids(&[2, 3]), ids(&[3])]
+    );
 }
 
 #[test]
@@ -164,7 +202,8 @@ fn only_a_host_that_has_joined_gets_a_description() {
     invite(&mut machine, 1, InvitedRole::Storage, 1);
     machine.apply(enrolment(1, 10, &[(Role::Storage, 12)])).unwrap();
     let description = HostDescription { nodes: Vec::new(), is_stopping: true };
-    let describe = |name: &str| DescribeHost { name: name.to_owned(), description: description.clone() };
+    let describe =
+        |name: &str| DescribeHost { name: name.to_owned(), description: description.clone() };
 
     assert_eq!(machine.apply(describe("unknown")), Err(JoinRefusal::UnknownHost.into()));
 

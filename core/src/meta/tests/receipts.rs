@@ -9,8 +9,15 @@ use crate::wire::membership::{CopyOrder, CopyReason, OrderMark, OrderOutcome, Re
 
 /// Returns the receipt for copying a chunk with content 0 to the node `target`.
 ///
-/// `incarnation` is that of the target, and `replaces` names the node whose replica the new one replaces.
-pub fn made(blob: BlobNumber, index: u32, target: u64, incarnation: u64, replaces: Option<u64>) -> Receipt {
+/// `incarnation` is that of the target, and `replaces` names the node whose replica the new one
+/// replaces.
+pub fn made(
+    blob: BlobNumber,
+    index: u32,
+    target: u64,
+    incarnation: u64,
+    replaces: Option<u64>,
+) -> Receipt {
     let copy = CopyOrder {
         target: NodeId(target),
         incarnation: Incarnation(incarnation),
@@ -46,9 +53,12 @@ fn counters(machine: &Machine) -> Counters {
     super::counters(&machine.state).unwrap()
 }
 
-/// Lists the holders of a blob's first group as `(node, mask of held chunks, mask of verified chunks)`.
+/// Lists the holders of a blob's first group as `(node, mask of held chunks, mask of verified
+/// chunks)`.
 pub fn holders(machine: &Machine, blob: BlobNumber) -> Vec<(u64, u16, u16)> {
-    let summarize = |holder: &crate::wire::metadata::GroupHolder| (holder.node.0, holder.held.0, holder.verified.0);
+    let summarize = |holder: &crate::wire::metadata::GroupHolder| {
+        (holder.node.0, holder.held.0, holder.verified.0)
+    };
     machine.locate(blob)[0].holders.iter().map(summarize).collect()
 }
 
@@ -63,13 +73,25 @@ fn a_copy_replaces_a_dead_nodes_copy_in_one_entry() {
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0b10), (2, 0b01, 0), (4, 0b10, 0)]);
 
     record(&mut machine, 1, vec![made(blob, 0, 4, 1, Some(2))]);
-    assert_eq!(holders(&machine, blob), [(1, 0b11, 0b11), (4, 0b11, 0)], "only its own node can verify a copy");
-    assert_eq!(scan(&machine, ScanRange::OnNode(NodeId(2)), 9), [], "nothing of it is on node 2 any more");
+    assert_eq!(
+        holders(&machine, blob),
+        [(1, 0b11, 0b11), (4, 0b11, 0)],
+        "only its own node can verify a copy"
+    );
+    assert_eq!(
+        scan(&machine, ScanRange::OnNode(NodeId(2)), 9),
+        [],
+        "nothing of it is on node 2 any more"
+    );
 
     let records = receipts(&machine.state, None, 9).unwrap();
     let read_back = checksum(1, 0);
-    let change =
-        CopyChange::Made { target: NodeId(4), replaced: Some(NodeId(2)), reason: CopyReason::NodeDead, read_back };
+    let change = CopyChange::Made {
+        target: NodeId(4),
+        replaced: Some(NodeId(2)),
+        reason: CopyReason::NodeDead,
+        read_back,
+    };
     let expected = ReceiptRecord {
         at: ClusterTime(5),
         chunk: chunk_id(blob, ChunkIndex(1)),
@@ -90,7 +112,11 @@ fn a_repeated_receipt_counts_once_and_removes_no_other_copy() {
     let before = machine.locate(blob);
 
     record(&mut machine, 1, vec![made(blob, 0, 4, 1, None), made(blob, 0, 4, 1, Some(2))]);
-    assert_eq!(machine.locate(blob), before, "three copies are wanted and there: the named one stays");
+    assert_eq!(
+        machine.locate(blob),
+        before,
+        "three copies are wanted and there: the named one stays"
+    );
     assert_eq!((counters(&machine).copies_made, counters(&machine).receipts_passed_over), (1, 2));
     assert_eq!(receipts(&machine.state, None, 9).unwrap().len(), 1);
 }
@@ -100,7 +126,8 @@ fn obsolete_receipts_are_ignored() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
     machine.register(4, 50, 4).unwrap();
-    let rows_before = machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count();
+    let rows_before =
+        machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count();
 
     let valid_receipt = made(blob, 0, 3, 1, None);
     let wrong_checksum = OrderOutcome::Done { read_back: checksum(0, 7) };
@@ -111,16 +138,28 @@ fn obsolete_receipts_are_ignored() {
         ("a target that never was", made(blob, 0, 9, 1, None)),
         ("a chunk that never was", made(blob, 5, 3, 1, None)),
         ("a file that never was", made(BlobNumber(77), 0, 3, 1, None)),
-        ("a target that failed", Receipt { outcome: OrderOutcome::TargetFailed, ..valid_receipt.clone() }),
-        ("a target with other bytes", Receipt { outcome: OrderOutcome::TargetConflicts, ..valid_receipt.clone() }),
-        ("a source whose disk fails", Receipt { outcome: OrderOutcome::SourceUnreadable, ..valid_receipt.clone() }),
+        (
+            "a target that failed",
+            Receipt { outcome: OrderOutcome::TargetFailed, ..valid_receipt.clone() },
+        ),
+        (
+            "a target with other bytes",
+            Receipt { outcome: OrderOutcome::TargetConflicts, ..valid_receipt.clone() },
+        ),
+        (
+            "a source whose disk fails",
+            Receipt { outcome: OrderOutcome::SourceUnreadable, ..valid_receipt.clone() },
+        ),
     ] {
         let passed_over = counters(&machine).receipts_passed_over;
         record(&mut machine, 1, vec![receipt]);
         assert_eq!(holders(&machine, blob), [(1, 1, 0), (2, 1, 0)], "{why}");
         assert_eq!(counters(&machine).receipts_passed_over, passed_over + 1, "{why}");
     }
-    assert_eq!(machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count(), rows_before);
+    assert_eq!(
+        machine.state.pairs.iter().filter(|(key, _)| key[0] != COUNTERS.number()).count(),
+        rows_before
+    );
 
     record(&mut machine, 1, vec![valid_receipt]);
     assert_eq!(holders(&machine, blob), [(1, 1, 1), (2, 1, 0), (3, 1, 0)]);
@@ -131,10 +170,16 @@ fn receipts_of_an_old_incarnation_or_an_unknown_node_are_refused() {
     let mut machine = Machine::with_nodes(3);
     let blob = machine.upload_blob("a", 1);
     machine.register(1, 50, 1).unwrap();
-    let command_from =
-        |reporter, receipts| RecordReceipts { reporter: NodeId(reporter), incarnation: Incarnation(1), receipts };
+    let command_from = |reporter, receipts| RecordReceipts {
+        reporter: NodeId(reporter),
+        incarnation: Incarnation(1),
+        receipts,
+    };
 
-    assert_eq!(machine.apply(command_from(1, vec![made(blob, 0, 3, 1, None)])), Err(Refusal::StaleIncarnation));
+    assert_eq!(
+        machine.apply(command_from(1, vec![made(blob, 0, 3, 1, None)])),
+        Err(Refusal::StaleIncarnation)
+    );
     assert_eq!(machine.apply(command_from(9, vec![])), Err(Refusal::StaleIncarnation));
 
     let too_many = vec![made(blob, 0, 3, 1, None); REPORTS_PER_HEARTBEAT_MAX + 1];
@@ -151,14 +196,22 @@ fn copies_are_verified_until_their_node_restarts() {
 
     // Node 2 restarts with the same store.
     machine.register(2, 50, 2).unwrap();
-    assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0)], "the copies stay, what was checked lapses");
+    assert_eq!(
+        holders(&machine, blob),
+        [(1, 0b11, 0), (2, 0b11, 0)],
+        "the copies stay, what was checked lapses"
+    );
 
     record(&mut machine, 2, vec![verified(blob, 1)]);
     assert_eq!(holders(&machine, blob), [(1, 0b11, 0), (2, 0b11, 0b10)]);
 
     record(&mut machine, 3, vec![verified(blob, 1)]);
     assert_eq!(holders(&machine, blob).len(), 2, "who holds nothing verifies nothing");
-    assert_eq!(receipts(&machine.state, None, 9).unwrap(), [], "where the chunk is has not changed");
+    assert_eq!(
+        receipts(&machine.state, None, 9).unwrap(),
+        [],
+        "where the chunk is has not changed"
+    );
 }
 
 #[test]
@@ -193,7 +246,11 @@ fn a_bad_copy_is_checked_once_after_each_start_and_counts_again_if_it_is_intact(
     let blob = machine.upload_blob("a", 1);
     let copies = |machine: &Machine| {
         let groups = group_facts(&machine.state, &[(blob, GroupIndex(0))]).unwrap();
-        groups[0].chunks[0].copies.iter().map(|copy| (copy.node.0, copy.counts, copy.bad)).collect::<Vec<_>>()
+        groups[0].chunks[0]
+            .copies
+            .iter()
+            .map(|copy| (copy.node.0, copy.counts, copy.bad))
+            .collect::<Vec<_>>()
     };
     let damage_receipt = Receipt::of_damage(chunk_id(blob, ChunkIndex(0)), Epoch(1));
 
@@ -206,7 +263,10 @@ fn a_bad_copy_is_checked_once_after_each_start_and_counts_again_if_it_is_intact(
     record(
         &mut machine,
         1,
-        vec![Receipt { outcome: damage_receipt.outcome, ..verified(blob, 0) }, damage_receipt.clone()],
+        vec![
+            Receipt { outcome: damage_receipt.outcome, ..verified(blob, 0) },
+            damage_receipt.clone(),
+        ],
     );
     assert_eq!(copies(&machine), [(1, false, Some(BadCopy::Checked))]);
 
@@ -259,7 +319,10 @@ fn copies_that_replace_each_other_both_count() {
         _ => panic!("{receipt:?}"),
     };
     let records = receipts(&machine.state, None, 9).unwrap();
-    assert_eq!(records[1..].iter().map(|(_, receipt)| replaced(receipt)).collect::<Vec<_>>(), [Some(NodeId(2)), None]);
+    assert_eq!(
+        records[1..].iter().map(|(_, receipt)| replaced(receipt)).collect::<Vec<_>>(),
+        [Some(NodeId(2)), None]
+    );
 }
 
 #[test]
@@ -272,7 +335,8 @@ fn the_newest_receipts_are_kept() {
 
     record(&mut machine, 1, vec![made(blob, 0, 4, 1, Some(2))]);
     assert!(RECEIPTS.referred(&machine.state, 0).is_err());
-    let numbers: Vec<u64> = receipts(&machine.state, None, 9).unwrap().iter().map(|(number, _)| *number).collect();
+    let numbers: Vec<u64> =
+        receipts(&machine.state, None, 9).unwrap().iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, [RECEIPTS_KEPT_MAX]);
 }
 
@@ -282,7 +346,8 @@ fn an_entry_full_of_receipts_fits_the_log() {
     let mark = OrderMark { term: u64::MAX, index: u64::MAX };
     let receipt = Receipt { mark, epoch: Epoch(u32::MAX), ..receipt };
     let receipts = vec![receipt; REPORTS_PER_HEARTBEAT_MAX];
-    let command = RecordReceipts { reporter: NodeId(u64::MAX), incarnation: Incarnation(1), receipts };
+    let command =
+        RecordReceipts { reporter: NodeId(u64::MAX), incarnation: Incarnation(1), receipts };
     let entry = Entry::new(ClusterTime(u64::MAX), Default::default(), Caller::Cluster, command);
 
     assert!(wire::encode(&entry).len() < COMMAND_BYTES_MAX);

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::limit::{
-    DELETE_GRACE_MIN_MS, FREED_BLOBS_PER_HEARTBEAT_MAX, FREED_GROUPS_PER_ENTRY_MAX, UPLOAD_EXPIRY_MIN_MS,
+    DELETE_GRACE_MIN_MS, FREED_BLOBS_PER_HEARTBEAT_MAX, FREED_GROUPS_PER_ENTRY_MAX,
+    UPLOAD_EXPIRY_MIN_MS,
 };
 use proptest::prelude::*;
 
@@ -48,7 +49,9 @@ fn freed(machine: &Machine) -> Vec<BlobNumber> {
 fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     let mut machine = Machine::with_nodes(3);
     let initial_rows = machine.state.pairs.clone();
-    let FileInfo { inode, blob: Some(blob), .. } = machine.upload("a", 3) else { panic!("one blob") };
+    let FileInfo { inode, blob: Some(blob), .. } = machine.upload("a", 3) else {
+        panic!("one blob")
+    };
     let second_blob = machine.upload_blob("b", 1);
 
     machine.delete(1, "a").unwrap();
@@ -62,7 +65,10 @@ fn a_deleted_file_frees_its_chunks_when_it_can_no_longer_be_restored() {
     assert!(machine.by_id(inode).is_err());
     assert_eq!(freed(&machine), [blob]);
     assert_eq!(counters(&machine.state).unwrap().freed_bytes, 3 * u64::from(CHUNK));
-    assert_eq!([0, 1].map(|from| listed_bytes(&machine.state, from).unwrap()), [3 * u64::from(CHUNK), 0]);
+    assert_eq!(
+        [0, 1].map(|from| listed_bytes(&machine.state, from).unwrap()),
+        [3 * u64::from(CHUNK), 0]
+    );
     assert_eq!(freed_blobs(&machine.state, 0, 0).unwrap().blobs, [], "no backup has it yet");
     assert_eq!(freed_blobs(&machine.state, 1, 1).unwrap().blobs, [], "the node has deleted it");
 
@@ -112,9 +118,14 @@ fn deleted_files_are_freed_early_if_there_is_little_space() {
 fn uploads_expire_early_if_there_is_little_space() {
     let mut machine = Machine::with_nodes(3);
     machine.open(1, "a");
-    let expired = |machine: &Machine, is_short| expired_uploads(&machine.state, is_short, None).unwrap().0;
+    let expired =
+        |machine: &Machine, is_short| expired_uploads(&machine.state, is_short, None).unwrap().0;
     let close = |machine: &mut Machine, is_short| {
-        machine.apply(ReclaimSpace { deleted_before: 0, is_short, expired_uploads: vec![UploadNonce(1)] })
+        machine.apply(ReclaimSpace {
+            deleted_before: 0,
+            is_short,
+            expired_uploads: vec![UploadNonce(1)],
+        })
     };
 
     machine.now += UPLOAD_EXPIRY_MIN_MS - 1;
@@ -137,7 +148,8 @@ fn large_files_and_many_files_are_freed_in_steps() {
     for group in 1..groups {
         // Each request reports a chunk of the previous group, so that the next group can be placed.
         let mut request = allocate_request(blob, 1, group, 1);
-        request.reports = vec![report(group - 1, 1, vec![chunk(group * 16 - 16, CHUNK, 0, &[1, 2])])];
+        request.reports =
+            vec![report(group - 1, 1, vec![chunk(group * 16 - 16, CHUNK, 0, &[1, 2])])];
         machine.allocate(request, &[1, 2, 3]).unwrap();
     }
 
@@ -155,7 +167,10 @@ fn large_files_and_many_files_are_freed_in_steps() {
     assert_eq!(freed(&machine), [], "its groups are still recorded");
 
     machine.state.scan_limit_max.set(0);
-    assert!(reclaim(&mut machine, 0) < 40, "an item and its extent are two of the steps of an entry");
+    assert!(
+        reclaim(&mut machine, 0) < 40,
+        "an item and its extent are two of the steps of an entry"
+    );
     assert!(machine.state.scan_limit_max.get() <= 512);
 
     // The freed blobs fill one page, and 101 more are on a second page.
@@ -186,15 +201,24 @@ fn an_upload_expires_after_a_time_without_progress() {
     // One upload makes progress just before it would expire.
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     machine
-        .allocate(AllocateGroup { reports: reports.clone(), ..allocate_request(busy, 2, 1, 1) }, &[1, 2, 3])
+        .allocate(
+            AllocateGroup { reports: reports.clone(), ..allocate_request(busy, 2, 1, 1) },
+            &[1, 2, 3],
+        )
         .unwrap();
 
     machine.now += 1;
-    let expire_all = ReclaimSpace { expired_uploads: [1, 2, 3].map(UploadNonce).to_vec(), ..ReclaimSpace::default() };
+    let expire_all = ReclaimSpace {
+        expired_uploads: [1, 2, 3].map(UploadNonce).to_vec(),
+        ..ReclaimSpace::default()
+    };
     assert_eq!(machine.apply(expire_all), Ok(true));
     assert_eq!(freed(&machine), [idle]);
 
-    assert_eq!(machine.commit(finished(idle, 1, CHUNK.into(), reports.clone())), Err(Refusal::UploadGone));
+    assert_eq!(
+        machine.commit(finished(idle, 1, CHUNK.into(), reports.clone())),
+        Err(Refusal::UploadGone)
+    );
     assert!(machine.commit(finished(busy, 2, CHUNK.into(), reports)).is_ok());
     assert_eq!(machine.totals()[2], 0);
 }

@@ -5,12 +5,14 @@ use crate::id::History;
 use crate::meta::recovery::{begin_history, close_uploads};
 use crate::wire::metadata::Decision;
 
-/// Runs a recovery at a wall time, and returns the number of steps needed to close the open uploads.
+/// Runs a recovery at a wall time, and returns the number of steps needed to close the open
+/// uploads.
 pub fn recover(machine: &mut Machine, wall_seconds: u64) -> usize {
     let history = History::default().next([], WallTime(wall_seconds * 1000), 7);
-    machine
-        .state
-        .write(begin_history(&machine.state, history, TokenSecret([9; 32]), WallTime(wall_seconds * 1000)).unwrap());
+    machine.state.write(
+        begin_history(&machine.state, history, TokenSecret([9; 32]), WallTime(wall_seconds * 1000))
+            .unwrap(),
+    );
 
     let mut steps = 0;
     while let Some(changes) = close_uploads(&machine.state).unwrap() {
@@ -35,18 +37,26 @@ fn ids_are_not_used_again_and_files_stay() {
     assert_eq!(backup.stat("directory/lost"), Err(Refusal::NotFound));
 
     let next = backup.upload("directory/next", 1);
-    assert!(next.blob > lost_file.blob && next.inode > lost_file.inode && next.commit > lost_file.commit);
+    assert!(
+        next.blob > lost_file.blob
+            && next.inode > lost_file.inode
+            && next.commit > lost_file.commit
+    );
 
     let (cluster, _) = cluster(&backup.state).unwrap().unwrap();
     assert_eq!(cluster.history.number(), 1_800_000_000);
     let record = CLUSTER.referred(&backup.state, ()).unwrap();
     assert_eq!(record.skipped.len(), 1);
-    assert!(record.skipped[0].contains(&lost_file.blob.unwrap()) && !record.skipped[0].contains(&next.blob.unwrap()));
+    assert!(
+        record.skipped[0].contains(&lost_file.blob.unwrap())
+            && !record.skipped[0].contains(&next.blob.unwrap())
+    );
 
     // A second recovery from the same backup, a minute later, uses different ids.
     recover(&mut second_backup, 1_800_000_060);
     let numbers = |info: FileInfo| [info.blob.unwrap().0, info.inode.0, info.commit.0];
-    for (later, earlier) in numbers(second_backup.upload("next", 1)).into_iter().zip(numbers(next)) {
+    for (later, earlier) in numbers(second_backup.upload("next", 1)).into_iter().zip(numbers(next))
+    {
         assert!(later > earlier + 1_000_000);
     }
 }
@@ -54,7 +64,8 @@ fn ids_are_not_used_again_and_files_stay() {
 #[test]
 fn an_upload_cannot_continue_after_a_recovery() {
     let mut machine = Machine::with_nodes(3);
-    let blobs: Vec<BlobNumber> = (0..300).map(|number| machine.open(number, &format!("open-{number}"))).collect();
+    let blobs: Vec<BlobNumber> =
+        (0..300).map(|number| machine.open(number, &format!("open-{number}"))).collect();
     assert_eq!(recover(&mut machine, 0), 2);
 
     let commit = finished(blobs[0], UploadNonce(0).0, 0, Vec::new());
@@ -127,7 +138,11 @@ fn a_recovery_outranks_the_histories_of_other_nodes_whatever_the_clock_says() {
     let ahead = first.next([], WallTime(now.0 + 86_400_000), 7);
 
     assert!(first.next([first, ahead], now, 0).number() > ahead.number());
-    assert_eq!(first.next([History(u64::MAX)], now, 0).number(), 1_800_000_000, "a forged history is ignored");
+    assert_eq!(
+        first.next([History(u64::MAX)], now, 0).number(),
+        1_800_000_000,
+        "a forged history is ignored"
+    );
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Commits whose fields contradict each other. [`Machine::execute`] checks that a refusal changes nothing.
+//! Commits whose fields contradict each other. [`Machine::execute`] checks that a refusal changes
+//! nothing.
 
 use super::edit::with_file;
 use super::*;
@@ -26,10 +27,16 @@ fn every_inconsistent_commit_is_refused_and_leaves_its_upload() {
     let path_target = whole("a", Expect::Any, 10).target;
     let nameless_target = nameless(10).target;
     let with_ranges = |ranges: &[EditedRange]| Commit { ranges: ranges.to_vec(), ..good.clone() };
-    let ranges_with_copy =
-        |offset| vec![range(10, 10, false), EditedRange { span: (20..30).into(), source: RangeSource::Base(offset) }];
-    let fifo =
-        CommitTarget::Nameless(InodeId::ROOT, FileAttributes { file_type: FileType::Fifo, ..START.into() }.into());
+    let ranges_with_copy = |offset| {
+        vec![
+            range(10, 10, false),
+            EditedRange { span: (20..30).into(), source: RangeSource::Base(offset) },
+        ]
+    };
+    let fifo = CommitTarget::Nameless(
+        InodeId::ROOT,
+        FileAttributes { file_type: FileType::Fifo, ..START.into() }.into(),
+    );
     let attributes = AttributeChange { modified: Some(file_time(1)), ..AttributeChange::default() };
     let upload = Some(machine.stage_bytes(10));
 
@@ -45,8 +52,14 @@ fn every_inconsistent_commit_is_refused_and_leaves_its_upload() {
         ("an upload without ranges", with_ranges(&[])),
         ("an edit in place with a base that it does not use", Commit { base, ..good.clone() }),
         ("a copied range without a base", with_ranges(&ranges_with_copy(0))),
-        ("a new version that copies without a base", Commit { ranges: ranges_with_copy(0), ..rewrite(&file, 30) }),
-        ("an overflow in the base", Commit { base, ..with_ranges(&ranges_with_copy(u64::MAX - 5)) }),
+        (
+            "a new version that copies without a base",
+            Commit { ranges: ranges_with_copy(0), ..rewrite(&file, 30) },
+        ),
+        (
+            "an overflow in the base",
+            Commit { base, ..with_ranges(&ranges_with_copy(u64::MAX - 5)) },
+        ),
         ("a merge that copies", Commit { ranges: ranges_with_copy(20), ..merge.clone() }),
         ("an edit in place of a path", Commit { target: path_target.clone(), ..good.clone() }),
         (
@@ -63,15 +76,26 @@ fn every_inconsistent_commit_is_refused_and_leaves_its_upload() {
         ("a merge of a path", Commit { target: path_target, ..merge.clone() }),
         ("a merge with an expectation", Commit { expect: good.expect, ..merge.clone() }),
         ("a merge with attributes", Commit { attributes, ..merge.clone() }),
-        ("a merge with a hole", Commit { ranges: vec![range(10, 10, false), range(20, 1, true)], ..merge.clone() }),
+        (
+            "a merge with a hole",
+            Commit { ranges: vec![range(10, 10, false), range(20, 1, true)], ..merge.clone() },
+        ),
         ("a merge that cuts", Commit { size: 99, ..merge.clone() }),
         ("a merge that extends", Commit { size: 101, ..merge }),
         ("a socket with bytes", of_type("c", FileType::Socket, 10)),
         ("a nameless pipe with bytes", Commit { target: fifo, ..nameless(10) }),
     ] {
-        assert_eq!(machine.once(commit.with_upload(upload.clone())), Err(Refusal::InconsistentCommit), "{why}");
+        assert_eq!(
+            machine.once(commit.with_upload(upload.clone())),
+            Err(Refusal::InconsistentCommit),
+            "{why}"
+        );
     }
-    assert_eq!(machine.once(good.clone()), Err(Refusal::InconsistentCommit), "ranges without an upload");
+    assert_eq!(
+        machine.once(good.clone()),
+        Err(Refusal::InconsistentCommit),
+        "ranges without an upload"
+    );
     assert_eq!(machine.stat("a"), Ok(file));
 
     // The refusals have left the upload open.
@@ -95,9 +119,16 @@ fn only_regular_files_can_be_edited() {
     let (mut machine, file) = with_file();
     let link = machine.send(of_type("d/link", FileType::Symlink, 5)).unwrap();
     let device = machine.send(of_type("d/null", FileType::CharacterDevice(259), 0)).unwrap();
-    assert_eq!(machine.stat("d/null").unwrap().attributes.file_type, FileType::CharacterDevice(259));
+    assert_eq!(
+        machine.stat("d/null").unwrap().attributes.file_type,
+        FileType::CharacterDevice(259)
+    );
 
-    let write_to = |inode| Commit { target: CommitTarget::Inode(inode), expect: Expect::Any, ..write(&file, 0..1) };
+    let write_to = |inode| Commit {
+        target: CommitTarget::Inode(inode),
+        expect: Expect::Any,
+        ..write(&file, 0..1)
+    };
     for inode in [link.inode, device.inode, machine.inode("d"), InodeId::ROOT] {
         assert_eq!(machine.send(write_to(inode)), Err(Refusal::NotRegularFile));
         let request = CreateBlob { target: UploadTarget::Inode(inode), ..create_request(1, "a") };
@@ -107,5 +138,8 @@ fn only_regular_files_can_be_edited() {
 
     assert_eq!(machine.send(write_to(InodeId(99))), Err(Refusal::NotFound));
     let base = Some(Revision { inode: machine.inode("d"), commit: file.commit });
-    assert_eq!(machine.send(Commit { base, ..whole("copy", Expect::Any, 0) }), Err(Refusal::NotFound));
+    assert_eq!(
+        machine.send(Commit { base, ..whole("copy", Expect::Any, 0) }),
+        Err(Refusal::NotFound)
+    );
 }

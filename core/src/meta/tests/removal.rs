@@ -3,8 +3,8 @@
 use super::super::record::Counters;
 use super::*;
 use crate::limit::{
-    CLUSTER_TIME_KEPT_MS, DELETED_FILES_MAX, REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX, REQUESTS_KEPT_BYTES_MAX,
-    REQUESTS_KEPT_MAX, STATE_TIME_BEHIND_MAX_MS,
+    CLUSTER_TIME_KEPT_MS, DELETED_FILES_MAX, REQUEST_KEPT_MS, REQUESTS_EXPIRED_PER_ENTRY_MAX,
+    REQUESTS_KEPT_BYTES_MAX, REQUESTS_KEPT_MAX, STATE_TIME_BEHIND_MAX_MS,
 };
 
 /// Returns the number of request outcomes that are kept for retries.
@@ -42,8 +42,11 @@ fn a_name_is_deleted_only_if_it_has_the_expected_file() {
     let old = machine.upload("a/b", 1);
     let new = machine.send(whole("a/b", Expect::Any, 1)).unwrap();
 
-    let mut delete =
-        |expected| machine.once(DeleteFile { path: path("a/b"), expected: Some(expected) }).map(|info| info.inode);
+    let mut delete = |expected| {
+        machine
+            .once(DeleteFile { path: path("a/b"), expected: Some(expected) })
+            .map(|info| info.inode)
+    };
     assert_eq!(
         [old.inode, new.inode, new.inode].map(&mut delete),
         [Err(Refusal::NotFound), Ok(new.inode), Err(Refusal::NotFound)]
@@ -99,7 +102,11 @@ fn each_entry_drops_some_expired_outcomes() {
 
     machine.state.touched.set(0);
     machine.execute(Entry { caller: Caller::Cluster, ..machine.entry(Tick) }).unwrap();
-    assert_eq!(machine.state.touched.get(), 2, "only the counters and the level are read if nothing has expired");
+    assert_eq!(
+        machine.state.touched.get(),
+        2,
+        "only the counters and the level are read if nothing has expired"
+    );
 }
 
 #[test]
@@ -120,9 +127,11 @@ fn when_an_outcome_is_dropped_early_its_retry_is_refused() {
     let by_number = |machine: &mut Machine| {
         machine.tamper(|state| REQUEST_ORDER.skip_to(state, REQUESTS_KEPT_MAX).unwrap());
     };
-    let by_size =
-        |machine: &mut Machine| set_counters(machine, |counters| counters.request_bytes = REQUESTS_KEPT_BYTES_MAX);
-    let request = |number: u64| request_key(number.into(), 10 * number).of(whole("a", Expect::Any, 0));
+    let by_size = |machine: &mut Machine| {
+        set_counters(machine, |counters| counters.request_bytes = REQUESTS_KEPT_BYTES_MAX)
+    };
+    let request =
+        |number: u64| request_key(number.into(), 10 * number).of(whole("a", Expect::Any, 0));
 
     for fill in [by_number as fn(&mut Machine), by_size] {
         let mut machine = Machine::with_nodes(3);
@@ -137,7 +146,11 @@ fn when_an_outcome_is_dropped_early_its_retry_is_refused() {
 
         assert_eq!(kept_outcomes(&machine), 2);
         assert_eq!(machine.apply(request(1)), Err(Refusal::OutcomeUnknown));
-        assert_eq!(machine.apply(request(2)).as_ref(), Ok(&results[1]), "the next result is still kept");
+        assert_eq!(
+            machine.apply(request(2)).as_ref(),
+            Ok(&results[1]),
+            "the next result is still kept"
+        );
         assert_eq!(machine.stat("a").as_ref(), Ok(&results[2].file));
     }
 }
@@ -166,7 +179,10 @@ fn the_size_of_kept_outcomes_is_counted() {
         machine.apply(Tick).unwrap();
     }
     set_counters(&mut machine, |counters| counted_bytes.set(counters.request_bytes));
-    assert_eq!((counted_bytes.get(), machine.bytes_of(&[REQUESTS.number(), REQUEST_ORDER.number()])), (0, 0));
+    assert_eq!(
+        (counted_bytes.get(), machine.bytes_of(&[REQUESTS.number(), REQUEST_ORDER.number()])),
+        (0, 0)
+    );
 }
 
 #[test]
@@ -186,12 +202,14 @@ fn cluster_time_stays_close_to_the_leaders_clock() {
     machine.upload("a", 1);
     machine.wait(REQUEST_KEPT_MS + 1);
 
-    let needs_tick_after =
-        |machine: &Machine, lag_ms| needs_ticks(&machine.state, ClusterTime(machine.now + lag_ms)).unwrap();
+    let needs_tick_after = |machine: &Machine, lag_ms| {
+        needs_ticks(&machine.state, ClusterTime(machine.now + lag_ms)).unwrap()
+    };
     assert!(!needs_tick_after(&machine, STATE_TIME_BEHIND_MAX_MS - 1), "nothing waits for it");
     assert!(needs_tick_after(&machine, STATE_TIME_BEHIND_MAX_MS));
 
-    // A new request can carry a cluster time that lags this far behind. It must not be refused as an expired retry.
+    // A new request can carry a cluster time that lags this far behind. It must not be refused as
+    // an expired retry.
     let first_tried_ms = machine.now;
     machine.now += STATE_TIME_BEHIND_MAX_MS + CLUSTER_TIME_KEPT_MS;
     assert!(machine.delete_tried_at(1, "a", first_tried_ms).is_ok());
@@ -212,14 +230,18 @@ fn a_moved_file_is_not_deleted_under_its_old_name() {
 
 /// Returns a request that deletes each name if it still refers to the given inode.
 fn delete_files(request: u128, files: &[(&str, InodeId)]) -> Once<DeleteFiles> {
-    let files = files.iter().map(|(text, inode)| DeleteFile { path: path(text), expected: Some(*inode) }).collect();
+    let files = files
+        .iter()
+        .map(|(text, inode)| DeleteFile { path: path(text), expected: Some(*inode) })
+        .collect();
     request_key(request, 0).of(DeleteFiles { files })
 }
 
 #[test]
 fn one_request_deletes_many_files_once() {
     let mut machine = Machine::checked();
-    let files = ["a/1", "a/2", "a/3", "a/4", "a/5"].map(|text| (text, machine.upload(text, 1).inode));
+    let files =
+        ["a/1", "a/2", "a/3", "a/4", "a/5"].map(|text| (text, machine.upload(text, 1).inode));
     machine.delete(1, "a/2").unwrap();
 
     let request = delete_files(2, &[files[0], files[1], files[2], ("a/4", InodeId(99)), files[0]]);
@@ -228,6 +250,9 @@ fn one_request_deletes_many_files_once() {
     assert_eq!(machine.names(), ["a/4", "a/5"]);
     assert_eq!(machine.apply(request), expected, "a retry gets the same reply");
 
-    assert_eq!(machine.apply(delete_files(3, &[files[3]; DELETED_FILES_MAX + 1])), Err(Refusal::Malformed));
+    assert_eq!(
+        machine.apply(delete_files(3, &[files[3]; DELETED_FILES_MAX + 1])),
+        Err(Refusal::Malformed)
+    );
     assert!(machine.stat("a/4").is_ok());
 }

@@ -17,7 +17,10 @@ fn a_file_gets_another_name_and_keeps_everything_else() {
     assert_eq!(machine.stat("a/d"), Ok(after.clone()));
     assert_eq!(machine.by_id(before.inode), Ok(after));
     assert_eq!(machine.stat("a/b/c"), Err(Refusal::NotFound));
-    assert_eq!((machine.names(), machine.locate(before.blob.unwrap())), (vec!["a/d".to_owned()], groups));
+    assert_eq!(
+        (machine.names(), machine.locate(before.blob.unwrap())),
+        (vec!["a/d".to_owned()], groups)
+    );
     assert_eq!(machine.totals(), [1, before.size, 0, 3]);
 
     machine.upload("a/b", 0);
@@ -78,7 +81,9 @@ fn a_move_costs_the_same_whatever_is_below_the_directory() {
 
         machine.state.gets.set(0);
         machine.state.scan_limit_max.set(0);
-        let change = apply(&machine.state, &machine.entry(request_key(1, 0).of(move_of("a/b", "c/d")))).unwrap();
+        let change =
+            apply(&machine.state, &machine.entry(request_key(1, 0).of(move_of("a/b", "c/d"))))
+                .unwrap();
         change.outcome.unwrap();
         (change.changes.len(), machine.state.gets.get(), machine.state.scan_limit_max.get())
     };
@@ -119,7 +124,11 @@ fn a_refused_move_changes_nothing() {
         assert_eq!(machine.names(), names);
     }
 
-    assert_eq!(machine.rename(1, "a", "ab"), Ok(MovedName::Directory), "a longer name is not below a shorter one");
+    assert_eq!(
+        machine.rename(1, "a", "ab"),
+        Ok(MovedName::Directory),
+        "a longer name is not below a shorter one"
+    );
 }
 
 #[test]
@@ -136,7 +145,8 @@ fn a_repeated_move_is_executed_once() {
 
     // A different request cannot reuse the request id.
     assert_eq!(machine.delete(1, "a"), Err(Refusal::Malformed));
-    let change = crate::settings::SettingChange { key: crate::settings::SettingKey::Replication, value: 2 };
+    let change =
+        crate::settings::SettingChange { key: crate::settings::SettingKey::Replication, value: 2 };
     let request = request_key(1, 0).of(ChangeSettings { changes: vec![change] });
     assert_eq!(machine.apply(request), Err(Refusal::Malformed));
 
@@ -152,17 +162,26 @@ fn uploads_keep_their_names_through_moves() {
     let replacing_upload = machine.open_over(2, "d/old");
     machine.rename(1, "d", "e").unwrap();
 
-    let commit = |machine: &mut Machine, blob, nonce| machine.commit(finished(blob, nonce, 0, vec![]));
+    let commit =
+        |machine: &mut Machine, blob, nonce| machine.commit(finished(blob, nonce, 0, vec![]));
     let first = commit(&mut machine, new_upload, 1).unwrap();
     assert_eq!(first.name, name("d/new"));
 
-    assert_eq!(commit(&mut machine, replacing_upload, 2), Err(Refusal::Replaced), "the expected file has another name");
+    assert_eq!(
+        commit(&mut machine, replacing_upload, 2),
+        Err(Refusal::Replaced),
+        "the expected file has another name"
+    );
     let upload = Some(CheckedUpload::Open(finished(replacing_upload, 2, 0, vec![])));
     machine.once(whole("d/old", Expect::Absent, 0).with_upload(upload)).unwrap();
     assert_eq!(machine.names(), ["d/new", "d/old", "e/old"]);
 
     machine.rename(2, "d/new", "f").unwrap();
-    assert_eq!(commit(&mut machine, new_upload, 1), Ok(first), "a repeated commit has its first result");
+    assert_eq!(
+        commit(&mut machine, new_upload, 1),
+        Ok(first),
+        "a repeated commit has its first result"
+    );
 
     // An upload does not replace a different file that was moved to its name meanwhile.
     let replacing_upload = machine.open_over(3, "d/old");
@@ -179,11 +198,16 @@ fn a_move_replaces_only_its_own_kind() {
     machine.upload("e/c", 0);
     machine.make_directory(1, "empty").unwrap();
 
-    let mut replace = |from, to| machine.once(MoveName { replaces: true, ..move_of(from, to) }).map(drop);
+    let mut replace =
+        |from, to| machine.once(MoveName { replaces: true, ..move_of(from, to) }).map(drop);
     for (from, to) in [("a", "d"), ("d", "a"), ("a", "empty")] {
         assert_eq!(replace(from, to), Err(Refusal::NameExists));
     }
-    assert_eq!([replace("a", "a"), replace("d", "d")], [Ok(()), Ok(())], "nothing changes, as in rename(2)");
+    assert_eq!(
+        [replace("a", "a"), replace("d", "d")],
+        [Ok(()), Ok(())],
+        "nothing changes, as in rename(2)"
+    );
     assert_eq!([replace("d", "e"), replace("a", "d/b")], [Err(Refusal::DirectoryNotEmpty), Ok(())]);
     assert_eq!(replace("e", "empty"), Ok(()));
 
@@ -196,7 +220,10 @@ fn a_move_replaces_only_its_own_kind() {
 fn a_name_is_moved_only_if_it_has_the_expected_inode() {
     let mut machine = Machine::checked();
     let [a, b] = ["a", "b"].map(|text| machine.upload(text, 0).inode);
-    assert_eq!(machine.once(MoveName { expected: Some(b), ..move_of("a", "c") }), Err(Refusal::NotFound));
+    assert_eq!(
+        machine.once(MoveName { expected: Some(b), ..move_of("a", "c") }),
+        Err(Refusal::NotFound)
+    );
     assert!(machine.once(MoveName { expected: Some(a), ..move_of("a", "c") }).is_ok());
 }
 
@@ -220,7 +247,11 @@ fn a_move_that_makes_a_tree_too_deep_is_refused() {
 
     assert_eq!(machine.rename(1, "d", "a/b/d"), Err(Refusal::TooDeep));
     assert_eq!(machine.rename(2, "d", "a/d"), Ok(MovedName::Directory));
-    assert_eq!(machine.rename(3, "a", "b/a"), Err(Refusal::TooDeep), "its new parent records the depth too");
+    assert_eq!(
+        machine.rename(3, "a", "b/a"),
+        Err(Refusal::TooDeep),
+        "its new parent records the depth too"
+    );
 
     consistency::check(&machine.state);
     let file = machine.stat(&machine.names()[0]).unwrap();
@@ -233,9 +264,16 @@ fn a_move_that_makes_a_name_too_long_is_refused() {
     machine.upload(&format!("d/{}", long_path(&[250, 250, 250])), 0);
     machine.upload("d/short", 0);
 
-    // The longest name below `d` has 752 bytes, which leaves 271 bytes for the directory's new name.
-    assert_eq!(machine.rename(1, "d", &near_limit(&long_path(&[70, 201]))), Err(Refusal::NameTooLong));
-    assert_eq!(machine.rename(1, "d", &near_limit(&long_path(&[70, 200]))), Ok(MovedName::Directory));
+    // The longest name below `d` has 752 bytes, which leaves 271 bytes for the directory's new
+    // name.
+    assert_eq!(
+        machine.rename(1, "d", &near_limit(&long_path(&[70, 201]))),
+        Err(Refusal::NameTooLong)
+    );
+    assert_eq!(
+        machine.rename(1, "d", &near_limit(&long_path(&[70, 200]))),
+        Ok(MovedName::Directory)
+    );
 
     // Its new parents record the long name too.
     assert_eq!(
@@ -243,7 +281,11 @@ fn a_move_that_makes_a_name_too_long_is_refused() {
         Err(Refusal::NameTooLong)
     );
     assert_eq!(
-        machine.rename(2, &near_limit(&long_path(&[70])), &near_limit(&format!("z/{}", "z".repeat(68)))),
+        machine.rename(
+            2,
+            &near_limit(&long_path(&[70])),
+            &near_limit(&format!("z/{}", "z".repeat(68)))
+        ),
         Ok(MovedName::Directory)
     );
     assert_eq!(machine.names()[1].len(), NAME_BYTES_MAX);
@@ -290,7 +332,8 @@ proptest! {
             let _ = machine.once(whole(&file_name.to_string(), Expect::Absent, 0));
         }
 
-        // Track an upper bound of the name lengths that directories record, which includes names that they no longer have.
+        // Track an upper bound of the name lengths that directories record, which includes names
+        // that they no longer have.
         let mut bound = machine.names().iter().map(|name| name.len() - near_limit("").len()).max().unwrap_or(0);
         for ((pick, depth, to), request) in moves.iter().zip(1..) {
             let names = machine.names();

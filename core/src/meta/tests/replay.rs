@@ -1,6 +1,7 @@
 //! Replays the logs that each release has recorded. See `formats/README.md`.
 //!
-//! During an upgrade, Raft members of two releases apply the same entries. Every build must therefore make the same changes and return the same results.
+//! During an upgrade, Raft members of two releases apply the same entries. Every build must
+//! therefore make the same changes and return the same results.
 
 mod coverage;
 mod limits;
@@ -48,7 +49,11 @@ impl LogDigests {
     /// Extends both digests with the entry at `index`.
     fn add(&mut self, level: FormatLevel, index: usize, applied: &AppliedEntry) {
         self.changes = extend_digest(self.changes, index as u64, &applied.changes);
-        self.results = extend_digest(self.results, index as u64, &vec![(encode_at(level, &applied.outcome).0, None)]);
+        self.results = extend_digest(
+            self.results,
+            index as u64,
+            &vec![(encode_at(level, &applied.outcome).0, None)],
+        );
     }
 }
 
@@ -70,14 +75,17 @@ impl RecordedLog {
                 RecordedStep::Rows(changes) => state.write(changes.clone()),
                 RecordedStep::Entry(bytes, expected) => {
                     let diverged = |difference: String| Divergence { step: index, difference };
-                    let entry: Entry = decode_at(self.level, bytes).map_err(|error| diverged(error.to_string()))?;
-                    let applied = apply(&state, &entry).map_err(|error| diverged(format!("{entry}: {error}")))?;
+                    let entry: Entry = decode_at(self.level, bytes)
+                        .map_err(|error| diverged(error.to_string()))?;
+                    let applied = apply(&state, &entry)
+                        .map_err(|error| diverged(format!("{entry}: {error}")))?;
 
                     digests.add(self.level, index, &applied);
                     if let Some(expected) = expected
                         && *expected != digests
                     {
-                        let part = if expected.results == digests.results { "changes" } else { "results" };
+                        let part =
+                            if expected.results == digests.results { "changes" } else { "results" };
                         let outcome = format!("{:?}", applied.outcome);
                         return Err(diverged(format!(
                             "the {part} differ after `{entry}`, which returns {outcome:.300}"
@@ -95,13 +103,18 @@ impl RecordedLog {
 
 #[test]
 fn the_logs_of_each_release_cover_apply_and_give_the_same_changes_and_results() {
-    for release in dfs_formats::releases().into_iter().filter(|release| !release.ends_with("unreleased")) {
-        let logs: Vec<RecordedLog> = decode(&dfs_formats::read_compressed(&release.join(LOGS))).unwrap();
+    for release in
+        dfs_formats::releases().into_iter().filter(|release| !release.ends_with("unreleased"))
+    {
+        let logs: Vec<RecordedLog> =
+            decode(&dfs_formats::read_compressed(&release.join(LOGS))).unwrap();
         let mut coverage = coverage::Coverage::default();
         let mut differences = Vec::new();
 
         for log in &logs {
-            if let Err(Divergence { step, difference }) = log.replay(|entry, applied| coverage.add(entry, applied)) {
+            if let Err(Divergence { step, difference }) =
+                log.replay(|entry, applied| coverage.add(entry, applied))
+            {
                 differences.push(format!("{}, step {step}: {difference}", log.test));
             }
         }

@@ -5,7 +5,11 @@ use crate::limit::REPORTS_PER_HEARTBEAT_MAX;
 use crate::wire::membership::LateReport;
 
 /// Submits a client's reports for the upload with nonce 1, without placing a new group.
-fn submit(machine: &mut Machine, blob: BlobNumber, reports: Vec<GroupReport>) -> Result<Allocation, Refusal> {
+fn submit(
+    machine: &mut Machine,
+    blob: BlobNumber,
+    reports: Vec<GroupReport>,
+) -> Result<Allocation, Refusal> {
     let request = AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) };
     machine.allocate(request, &[])
 }
@@ -30,19 +34,36 @@ fn held_chunks(machine: &Machine, blob: BlobNumber) -> Vec<(u64, u16)> {
 fn a_report_that_does_not_fit_is_refused() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.open(1, "a");
-    submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(5, 9, 0, &[1, 2])])]).unwrap();
+    submit(
+        &mut machine,
+        blob,
+        vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(5, 9, 0, &[1, 2])])],
+    )
+    .unwrap();
 
     for (why, refusal, reports) in [
         ("one holder", Refusal::BadReport, report(0, 1, vec![chunk(1, CHUNK, 0, &[1])])),
         ("one holder twice", Refusal::BadReport, report(0, 1, vec![chunk(1, CHUNK, 0, &[1, 1])])),
-        ("a holder outside the placement", Refusal::BadReport, report(0, 1, vec![chunk(1, CHUNK, 0, &[1, 4])])),
+        (
+            "a holder outside the placement",
+            Refusal::BadReport,
+            report(0, 1, vec![chunk(1, CHUNK, 0, &[1, 4])]),
+        ),
         ("other bytes", Refusal::BadReport, report(0, 1, vec![chunk(0, CHUNK, 1, &[1, 2])])),
         ("another length", Refusal::BadReport, report(0, 1, vec![chunk(5, 8, 0, &[1, 2])])),
         ("no bytes", Refusal::BadReport, report(0, 1, vec![chunk(1, 0, 0, &[1, 2])])),
         ("too many bytes", Refusal::BadReport, report(0, 1, vec![chunk(1, CHUNK + 1, 0, &[1, 2])])),
         ("a second short chunk", Refusal::BadReport, report(0, 1, vec![chunk(1, 9, 0, &[1, 2])])),
-        ("a group without placement", Refusal::BadReport, report(1, 1, vec![chunk(16, CHUNK, 0, &[1, 2])])),
-        ("another group's chunk", Refusal::Malformed, report(0, 1, vec![chunk(16, CHUNK, 0, &[1, 2])])),
+        (
+            "a group without placement",
+            Refusal::BadReport,
+            report(1, 1, vec![chunk(16, CHUNK, 0, &[1, 2])]),
+        ),
+        (
+            "another group's chunk",
+            Refusal::Malformed,
+            report(0, 1, vec![chunk(16, CHUNK, 0, &[1, 2])]),
+        ),
         ("a chunk twice", Refusal::Malformed, report(0, 1, vec![chunk(1, CHUNK, 0, &[1, 2]); 2])),
         (
             "an epoch to come",
@@ -80,12 +101,18 @@ fn a_chunk_of_an_old_epoch_is_refused_unless_it_was_recorded_then() {
 
     // Once the chunk is rewritten in the current epoch, its old replicas no longer count.
     submit(&mut machine, blob, vec![report(0, 2, vec![chunk(0, CHUNK, 1, &[2, 3])])]).unwrap();
-    assert_eq!(submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]), Err(stale));
+    assert_eq!(
+        submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]),
+        Err(stale)
+    );
 
     machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
     assert_eq!(held_chunks(&machine, blob), [(2, 1), (3, 1)]);
     let group = &machine.locate(blob)[0];
-    assert_eq!((group.epoch, group.chunks[0].epoch, group.chunks[0].checksum), (Epoch(2), Epoch(2), checksum(0, 1)));
+    assert_eq!(
+        (group.epoch, group.chunks[0].epoch, group.chunks[0].checksum),
+        (Epoch(2), Epoch(2), checksum(0, 1))
+    );
 }
 
 #[test]
@@ -94,7 +121,8 @@ fn chunks_of_one_group_keep_the_epochs_under_which_they_were_written() {
     let blob = machine.open(1, "a");
 
     let mut request = allocate_request(blob, 1, 0, 2);
-    request.reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(2, CHUNK, 0, &[1, 3])])];
+    request.reports =
+        vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(2, CHUNK, 0, &[1, 3])])];
     machine.allocate(request, &[4, 2]).unwrap();
     submit(&mut machine, blob, vec![report(0, 2, vec![chunk(1, CHUNK, 0, &[4, 2])])]).unwrap();
     machine.commit(finished(blob, 1, 3 * u64::from(CHUNK), vec![])).unwrap();
@@ -123,9 +151,12 @@ fn late_copies_are_added_to_open_and_committed_files() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.open(1, "a");
 
-    // The client vanished before it reported chunk 0. Chunk 3 has only one replica, which is too few to record it.
-    let reports =
-        vec![late_report(blob, 1, chunk(0, CHUNK, 0, &[1, 2])), late_report(blob, 1, chunk(3, CHUNK, 0, &[1]))];
+    // The client vanished before it reported chunk 0. Chunk 3 has only one replica, which is too
+    // few to record it.
+    let reports = vec![
+        late_report(blob, 1, chunk(0, CHUNK, 0, &[1, 2])),
+        late_report(blob, 1, chunk(3, CHUNK, 0, &[1])),
+    ];
     assert_eq!(record(&mut machine, reports), Ok(()));
 
     // Reports with a wrong checksum, length, holder, epoch, chunk or blob are ignored.
@@ -145,7 +176,10 @@ fn late_copies_are_added_to_open_and_committed_files() {
     assert_eq!(held_chunks(&machine, blob), [(1, 1), (2, 1)]);
 
     let new_chunk = late_report(blob, 1, chunk(3, CHUNK, 0, &[1, 2, 3]));
-    assert_eq!(record(&mut machine, vec![new_chunk, late_report(blob, 1, chunk(0, CHUNK, 0, &[3]))]), Ok(()));
+    assert_eq!(
+        record(&mut machine, vec![new_chunk, late_report(blob, 1, chunk(0, CHUNK, 0, &[3]))]),
+        Ok(())
+    );
     assert_eq!(held_chunks(&machine, blob), [(1, 1), (2, 1), (3, 1)]);
     assert_eq!(machine.locate(blob)[0].chunks.len(), 1, "a committed file gets no new chunks");
 }
@@ -156,10 +190,12 @@ fn late_reports_of_an_old_incarnation_or_an_unknown_node_are_refused() {
     machine.register(1, 99, 1).unwrap();
     assert_eq!(record(&mut machine, vec![]), Err(Refusal::StaleIncarnation));
 
-    let stranger = RecordCopies { reporter: NodeId(9), incarnation: Incarnation(1), reports: vec![] };
+    let stranger =
+        RecordCopies { reporter: NodeId(9), incarnation: Incarnation(1), reports: vec![] };
     assert_eq!(machine.apply(stranger), Err(Refusal::StaleIncarnation));
 
-    let too_many = vec![late_report(BlobNumber(1), 1, chunk(0, 1, 0, &[1])); REPORTS_PER_HEARTBEAT_MAX + 1];
+    let too_many =
+        vec![late_report(BlobNumber(1), 1, chunk(0, 1, 0, &[1])); REPORTS_PER_HEARTBEAT_MAX + 1];
     assert_eq!(record(&mut machine, too_many), Err(Refusal::Malformed));
 }
 
@@ -170,7 +206,11 @@ fn copies_on_a_store_that_is_gone_do_not_count() {
     assert_eq!(held_chunks(&machine, blob), [(1, 0b11), (2, 0b11)]);
 
     machine.register(2, 50, 2).unwrap();
-    assert_eq!(held_chunks(&machine, blob), [(1, 0b11), (2, 0b11)], "a restart with its store loses nothing");
+    assert_eq!(
+        held_chunks(&machine, blob),
+        [(1, 0b11), (2, 0b11)],
+        "a restart with its store loses nothing"
+    );
 
     // Node 2 returns with a new store.
     machine.register(2, 51, 777).unwrap();
@@ -208,17 +248,27 @@ fn only_the_primary_of_a_chunk_may_report_it_late() {
     let blob = machine.open(1, "a");
     let report_from = |machine: &mut Machine, reporter, holders: &[u64]| {
         let reports = vec![late_report(blob, 1, chunk(1, CHUNK, 0, holders))];
-        let command = RecordCopies { reporter: NodeId(reporter), incarnation: Incarnation(1), reports };
+        let command =
+            RecordCopies { reporter: NodeId(reporter), incarnation: Incarnation(1), reports };
         assert_eq!(machine.apply(command), Ok(()));
     };
-    let commit = finished(blob, 1, 2 * u64::from(CHUNK), vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]);
+    let commit = finished(
+        blob,
+        1,
+        2 * u64::from(CHUNK),
+        vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])],
+    );
 
     // The group is placed on nodes 1, 2 and 3, so node 2 is the primary of chunk 1.
     for other in [1, 3, 4] {
         report_from(&mut machine, other, &[1, 2]);
     }
     let incomplete = Refusal::Incomplete { reported: 1, expected: 2 };
-    assert_eq!(machine.commit(commit.clone()), Err(incomplete), "only its primary makes a chunk known");
+    assert_eq!(
+        machine.commit(commit.clone()),
+        Err(incomplete),
+        "only its primary makes a chunk known"
+    );
 
     report_from(&mut machine, 2, &[1, 2]);
     machine.commit(commit).unwrap();
@@ -226,7 +276,11 @@ fn only_the_primary_of_a_chunk_may_report_it_late() {
     for other in [1, 3, 4] {
         report_from(&mut machine, other, &[3]);
     }
-    assert_eq!(held_chunks(&machine, blob), [(1, 0b11), (2, 0b11)], "nobody else adds a copy to it");
+    assert_eq!(
+        held_chunks(&machine, blob),
+        [(1, 0b11), (2, 0b11)],
+        "nobody else adds a copy to it"
+    );
 
     report_from(&mut machine, 2, &[3]);
     assert_eq!(held_chunks(&machine, blob), [(1, 0b11), (2, 0b11), (3, 0b10)]);
@@ -239,7 +293,8 @@ fn a_late_report_does_not_replace_a_chunk_that_was_written_again() {
     submit(&mut machine, blob, vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]).unwrap();
     machine.allocate(allocate_request(blob, 1, 0, 2), &[1, 2, 3]).unwrap();
 
-    // An interrupted run of the client wrote different content in the new epoch. Its replicas become durable only now.
+    // An interrupted run of the client wrote different content in the new epoch. Its replicas
+    // become durable only now.
     record(&mut machine, vec![late_report(blob, 2, chunk(0, CHUNK, 1, &[1, 2]))]).unwrap();
     machine.commit(finished(blob, 1, u64::from(CHUNK), vec![])).unwrap();
 

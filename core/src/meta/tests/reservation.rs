@@ -11,8 +11,15 @@ use crate::wire::membership::LateReport;
 const BYTES: u64 = CHUNK as u64;
 
 /// Opens an upload that announces its size.
-fn announce(machine: &mut Machine, nonce: u128, text: &str, size: u64) -> Result<BlobNumber, Refusal> {
-    Ok(machine.create(CreateBlob { size_hint: Some(size), ..replace_request(nonce, text) }, &[1, 2, 3])?.blob)
+fn announce(
+    machine: &mut Machine,
+    nonce: u128,
+    text: &str,
+    size: u64,
+) -> Result<BlobNumber, Refusal> {
+    Ok(machine
+        .create(CreateBlob { size_hint: Some(size), ..replace_request(nonce, text) }, &[1, 2, 3])?
+        .blob)
 }
 
 /// Returns the bytes and the number of files that open uploads reserve in a directory.
@@ -30,7 +37,8 @@ fn one_chunk(blob: BlobNumber, nonce: u128, size: u32) -> FinishedUpload {
 fn of_a_hundred_uploads_at_once_only_those_open_that_fit_and_all_of_these_commit() {
     for quota in [bytes(1050), files(10)] {
         let mut machine = Machine::with_quota(quota);
-        let open = |nonce| Some((announce(&mut machine, nonce, &format!("q/{nonce}"), 100).ok()?, nonce));
+        let open =
+            |nonce| Some((announce(&mut machine, nonce, &format!("q/{nonce}"), 100).ok()?, nonce));
         let uploads: Vec<_> = (0..100).filter_map(open).collect();
         assert_eq!((uploads.len(), reserved(&machine, "q")), (10, (1000, 10)));
         assert_eq!(excess(machine.store("q/small", 51)).used, 0);
@@ -47,8 +55,10 @@ fn reported_bytes_are_reserved_whatever_was_announced() {
     let mut machine = Machine::with_quota(bytes(2 * BYTES));
     let blob = announce(&mut machine, 1, "q/a", 1).unwrap();
     let next_group = |machine: &mut Machine, group, chunks: u32| {
-        let reports = vec![report(0, 1, (0..chunks).map(|index| chunk(index, CHUNK, 0, &[1, 2])).collect())];
-        machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, group, 1) }, &[1, 2, 3])
+        let reports =
+            vec![report(0, 1, (0..chunks).map(|index| chunk(index, CHUNK, 0, &[1, 2])).collect())];
+        machine
+            .allocate(AllocateGroup { reports, ..allocate_request(blob, 1, group, 1) }, &[1, 2, 3])
     };
 
     excess(next_group(&mut machine, 1, 3));
@@ -58,7 +68,8 @@ fn reported_bytes_are_reserved_whatever_was_announced() {
     // The client does not report a chunk, but the chunk's primary does.
     let chunk = chunk_id(blob, ChunkIndex(3));
     let checksum = checksum(3, 0);
-    let reports = vec![LateReport { chunk, epoch: Epoch(1), length: CHUNK, checksum, holders: ids(&[1, 2]) }];
+    let reports =
+        vec![LateReport { chunk, epoch: Epoch(1), length: CHUNK, checksum, holders: ids(&[1, 2]) }];
     let late = RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports };
     machine.execute(Entry { caller: Caller::Cluster, ..machine.entry(late) }).unwrap();
     assert_eq!(reserved(&machine, "q").0, 2 * i128::from(CHUNK), "the quota has not admitted it");
@@ -75,7 +86,8 @@ fn a_file_that_is_to_be_replaced_is_credited_once() {
     excess(announce(&mut machine, 2, "q/a", 1));
 
     // The credit does not apply if the upload is committed under another name.
-    let other_commit = whole("q/b", Expect::Any, 100).with_upload(Some(CheckedUpload::Open(one_chunk(blob, 1, 100))));
+    let other_commit = whole("q/b", Expect::Any, 100)
+        .with_upload(Some(CheckedUpload::Open(one_chunk(blob, 1, 100))));
     excess(machine.once(other_commit));
     machine.commit(one_chunk(blob, 1, 100)).unwrap();
 
@@ -92,7 +104,8 @@ fn a_file_that_is_to_be_replaced_is_credited_once() {
 fn a_small_file_is_refused_before_its_bytes_are_sent() {
     let machine = Machine::with_quota(bytes(100));
     let CreateBlob { target, chunk_size, .. } = create_request(1, "q/a");
-    let prepare = |size| PrepareBlob { target: target.clone(), chunk_size, replication: None, size };
+    let prepare =
+        |size| PrepareBlob { target: target.clone(), chunk_size, replication: None, size };
 
     query(preparation_state(&machine.state, &prepare(100))).unwrap();
     excess(query(preparation_state(&machine.state, &prepare(101))));
@@ -105,7 +118,12 @@ fn each_end_of_an_upload_gives_back_its_reservation_also_after_a_move() {
         |machine, blob| assert_eq!(machine.apply(AbortUpload { blob, nonce: None }), Ok(true)),
         |machine, _| {
             machine.wait(ClusterSettings::default().upload_expiry_ms);
-            machine.apply(ReclaimSpace { expired_uploads: vec![UploadNonce(1)], ..ReclaimSpace::default() }).unwrap();
+            machine
+                .apply(ReclaimSpace {
+                    expired_uploads: vec![UploadNonce(1)],
+                    ..ReclaimSpace::default()
+                })
+                .unwrap();
         },
         |machine, _| assert_eq!(recover(machine, 1_800_000_000), 1),
     ];
@@ -118,7 +136,10 @@ fn each_end_of_an_upload_gives_back_its_reservation_also_after_a_move() {
         assert_eq!([reserved(&machine, "q"), reserved(&machine, "moved")], [(70, 1); 2]);
 
         end(&mut machine, blob);
-        assert_eq!([CHARGES.number(), ALLOTMENTS.number()].map(|table| machine.rows_of(table)), [0, 0]);
+        assert_eq!(
+            [CHARGES.number(), ALLOTMENTS.number()].map(|table| machine.rows_of(table)),
+            [0, 0]
+        );
     }
 }
 
@@ -128,7 +149,9 @@ fn an_aborted_upload_is_freed_unless_another_run_has_resumed_it() {
     let blob = announce(&mut machine, 1, "q/a", 70).unwrap();
     machine.resume(resume_over(2, "q/a", 70)).unwrap();
 
-    let abort = |machine: &mut Machine, nonce| machine.apply(AbortUpload { blob, nonce: Some(UploadNonce(nonce)) });
+    let abort = |machine: &mut Machine, nonce| {
+        machine.apply(AbortUpload { blob, nonce: Some(UploadNonce(nonce)) })
+    };
     assert_eq!([1, 2, 2].map(|nonce| abort(&mut machine, nonce)), [Ok(false), Ok(true), Ok(false)]);
     assert_eq!(machine.commit(one_chunk(blob, 2, 70)), Err(Refusal::UploadGone));
     assert_eq!(freed_blobs(&machine.state, 0, u64::MAX).unwrap().blobs[0].number, blob);
@@ -146,10 +169,20 @@ fn a_user_gets_storage_nodes_for_a_limited_number_of_unreported_bytes() {
     let as_user = |machine: &mut Machine, user: &str, command: Proposal| {
         machine.execute(Entry { caller: Caller::Client(user.to_owned()), ..machine.entry(command) })
     };
-    let open =
-        |nonce| CreateUpload::new(CreateBlob { chunk_size, ..create_request(nonce, "a") }, ids(&[1, 2]), RANDOM).into();
+    let open = |nonce| {
+        CreateUpload::new(
+            CreateBlob { chunk_size, ..create_request(nonce, "a") },
+            ids(&[1, 2]),
+            RANDOM,
+        )
+        .into()
+    };
 
-    let Ok(Outcome::CreateUpload(CreatedUpload { blob, .. })) = as_user(&mut machine, "eve", open(1)) else { panic!() };
+    let Ok(Outcome::CreateUpload(CreatedUpload { blob, .. })) =
+        as_user(&mut machine, "eve", open(1))
+    else {
+        panic!()
+    };
 
     // Eve places groups of 16 chunks up to her limit, and reports none of them.
     let place = |group| PlaceGroup::new(allocate_request(blob, 1, group, 1), ids(&[1, 2])).into();
@@ -178,8 +211,16 @@ fn chunks_that_only_storage_nodes_report_count_for_their_user_and_not_for_its_ne
     for index in [0, 3, 6, 9] {
         let chunk = chunk_id(blob, ChunkIndex(index));
         let checksum = checksum(index, 0);
-        let reports = vec![LateReport { chunk, epoch: Epoch(1), length: CHUNK, checksum, holders: ids(&[1, 2]) }];
-        machine.apply(RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports }).unwrap();
+        let reports = vec![LateReport {
+            chunk,
+            epoch: Epoch(1),
+            length: CHUNK,
+            checksum,
+            holders: ids(&[1, 2]),
+        }];
+        machine
+            .apply(RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports })
+            .unwrap();
     }
 
     let key = ("mallory".to_owned(), inspect::Resource::UnreportedBytes);

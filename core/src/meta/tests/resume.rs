@@ -13,12 +13,19 @@ fn open(machine: &mut Machine, nonce: u128, text: &str) -> BlobNumber {
 }
 
 /// Returns a page of an open upload's groups, starting at the group `first`.
-fn locate_from(machine: &Machine, blob: BlobNumber, nonce: u128, first: u32) -> Result<Vec<OpenGroup>, Refusal> {
-    let request = LocateUpload { blob, nonce: UploadNonce(nonce), first: GroupIndex(first), limit: u32::MAX };
+fn locate_from(
+    machine: &Machine,
+    blob: BlobNumber,
+    nonce: u128,
+    first: u32,
+) -> Result<Vec<OpenGroup>, Refusal> {
+    let request =
+        LocateUpload { blob, nonce: UploadNonce(nonce), first: GroupIndex(first), limit: u32::MAX };
     query(locate_upload(&machine.state, &request))
 }
 
-/// Asserts that both the query and the log entry return `expected`, and that the state is unchanged.
+/// Asserts that both the query and the log entry return `expected`, and that the state is
+/// unchanged.
 fn assert_no_takeover(machine: &mut Machine, request: TakeOverUpload, expected: FoundUpload) {
     let before = machine.state.pairs.clone();
     assert_eq!(machine.access().resumption_state(&request).unwrap(), Some(expected.clone()));
@@ -30,12 +37,16 @@ fn assert_no_takeover(machine: &mut Machine, request: TakeOverUpload, expected: 
 fn a_resumed_upload_is_closed_to_its_earlier_run() {
     let mut machine = Machine::with_nodes(3);
     let blob = open(&mut machine, 1, "a");
-    let reports = vec![report(0, 1, (0..16).map(|index| chunk(index, CHUNK, 0, &[1, 2])).collect())];
-    machine.allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 1, 1) }, &[1, 2, 3]).unwrap();
+    let reports =
+        vec![report(0, 1, (0..16).map(|index| chunk(index, CHUNK, 0, &[1, 2])).collect())];
+    machine
+        .allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 1, 1) }, &[1, 2, 3])
+        .unwrap();
 
     let request = resume_request(2, "a", SIZE);
     assert_eq!(machine.access().resumption_state(&request).unwrap(), None);
-    let resumption = FoundUpload::Resumed(ResumedUpload { blob, replication: 3, groups: 2, reported: 16 });
+    let resumption =
+        FoundUpload::Resumed(ResumedUpload { blob, replication: 3, groups: 2, reported: 16 });
     assert_eq!(machine.apply(request.clone()).unwrap(), resumption);
 
     // A repetition returns the same result and changes nothing.
@@ -44,7 +55,9 @@ fn a_resumed_upload_is_closed_to_its_earlier_run() {
     // The earlier run, with nonce 1, can no longer use the upload.
     let gone = Err(Refusal::UploadGone);
     assert_eq!(machine.allocate(allocate_request(blob, 1, 1, 2), &[1, 2]), gone);
-    let last_reports = |epoch| vec![report(1, epoch, (16..20).map(|index| chunk(index, CHUNK, 0, &[2, 3])).collect())];
+    let last_reports = |epoch| {
+        vec![report(1, epoch, (16..20).map(|index| chunk(index, CHUNK, 0, &[2, 3])).collect())]
+    };
     let late_commit = machine.commit(finished(blob, 1, SIZE, last_reports(1)));
     assert_eq!(late_commit.unwrap_err(), Refusal::UploadGone);
     assert_eq!(locate_from(&machine, blob, 1, 0).unwrap_err(), Refusal::UploadGone);
@@ -73,7 +86,10 @@ fn only_an_upload_of_the_same_source_with_the_same_parameters_is_resumed() {
     for (request, difference) in [
         (TakeOverUpload { size: SIZE + 1, ..request() }, UploadDifference::Size),
         (resume_request(9, "unsized", SIZE), UploadDifference::Size),
-        (TakeOverUpload { source_time: WallTime(1).into(), ..request() }, UploadDifference::Modified),
+        (
+            TakeOverUpload { source_time: WallTime(1).into(), ..request() },
+            UploadDifference::Modified,
+        ),
         (
             TakeOverUpload { chunk_size: ChunkSize::try_from(2 * CHUNK).unwrap(), ..request() },
             UploadDifference::ChunkSize,
@@ -101,20 +117,32 @@ fn only_an_upload_of_the_same_source_with_the_same_parameters_is_resumed() {
 fn a_source_that_is_compared_may_have_another_modification_time() {
     let mut machine = Machine::with_nodes(3);
     let blob = open(&mut machine, 1, "a");
-    let request = TakeOverUpload { source_time: WallTime(1).into(), compared: true, ..resume_request(2, "a", SIZE) };
+    let request = TakeOverUpload {
+        source_time: WallTime(1).into(),
+        compared: true,
+        ..resume_request(2, "a", SIZE)
+    };
 
     let other_size = TakeOverUpload { size: SIZE + 1, ..request.clone() };
     assert_no_takeover(&mut machine, other_size, FoundUpload::Other(UploadDifference::Size));
 
     let outcome = machine.apply(request);
-    assert!(matches!(outcome, Ok(FoundUpload::Resumed(ref resumed)) if resumed.blob == blob), "{outcome:?}");
-    assert_eq!(UPLOADS.referred(&machine.state, UploadNonce(2)).unwrap().source_time, Some(WallTime(1).into()));
+    assert!(
+        matches!(outcome, Ok(FoundUpload::Resumed(ref resumed)) if resumed.blob == blob),
+        "{outcome:?}"
+    );
+    assert_eq!(
+        UPLOADS.referred(&machine.state, UploadNonce(2)).unwrap().source_time,
+        Some(WallTime(1).into())
+    );
 }
 
 #[test]
 fn an_upload_without_a_source_file_is_not_resumed() {
     let mut machine = Machine::with_nodes(3);
-    machine.create(CreateBlob { size_hint: Some(SIZE), ..append_request(1, "a") }, &[1, 2, 3]).unwrap();
+    machine
+        .create(CreateBlob { size_hint: Some(SIZE), ..append_request(1, "a") }, &[1, 2, 3])
+        .unwrap();
 
     let request = TakeOverUpload { compared: true, ..resume_request(2, "a", SIZE) };
     assert_no_takeover(&mut machine, request, FoundUpload::Nothing);
@@ -135,8 +163,14 @@ fn the_newest_open_upload_is_resumed() {
 
     // Another run takes over, which locks out the previous run.
     assert_eq!(resumed_blob(machine.apply(resume_request(5, "a", SIZE)).unwrap()), newer);
-    assert_eq!(machine.allocate(allocate_request(newer, 4, 1, 1), &[1, 2]), Err(Refusal::UploadGone));
-    assert!(machine.allocate(allocate_request(older, 1, 1, 1), &[1, 2]).is_ok(), "the older one is let alone");
+    assert_eq!(
+        machine.allocate(allocate_request(newer, 4, 1, 1), &[1, 2]),
+        Err(Refusal::UploadGone)
+    );
+    assert!(
+        machine.allocate(allocate_request(older, 1, 1, 1), &[1, 2]).is_ok(),
+        "the older one is let alone"
+    );
 }
 
 #[test]
@@ -147,7 +181,11 @@ fn the_search_for_an_upload_to_resume_is_limited() {
         machine.create(create_request(100 + nonce, "a"), &[1, 2, 3]).unwrap();
     }
 
-    assert_no_takeover(&mut machine, resume_request(9, "a", SIZE), FoundUpload::Other(UploadDifference::Size));
+    assert_no_takeover(
+        &mut machine,
+        resume_request(9, "a", SIZE),
+        FoundUpload::Other(UploadDifference::Size),
+    );
 }
 
 #[test]
@@ -155,19 +193,33 @@ fn later_uploads_of_the_same_name_do_not_hide_an_upload() {
     let mut machine = Machine::with_nodes(3);
     let blobs = Vec::from_iter((0..300).map(|nonce| machine.open_over(nonce, "a")));
 
-    let page = |after| machine.access().list_uploads(&ListUploads { prefix: "".into(), after, limit: 200 }).unwrap();
+    let page = |after| {
+        machine
+            .access()
+            .list_uploads(&ListUploads { prefix: "".into(), after, limit: 200 })
+            .unwrap()
+    };
     let first = page(None);
     let second = page(first.uploads.last().map(|last| (last.name.clone(), last.blob)));
     assert!(first.more && !second.more);
-    assert!(first.uploads.iter().chain(&second.uploads).map(|upload| upload.blob).eq(blobs.into_iter().rev()));
+    assert!(
+        first
+            .uploads
+            .iter()
+            .chain(&second.uploads)
+            .map(|upload| upload.blob)
+            .eq(blobs.into_iter().rev())
+    );
 }
 
 #[test]
 fn an_open_upload_shows_its_placements_and_the_chunks_that_are_safe() {
     let mut machine = Machine::with_nodes(4);
     let blob = open(&mut machine, 1, "a");
-    let chunks = vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(2, CHUNK, 0, &[2, 3]), chunk(5, 9, 0, &[2, 3])];
-    let request = AllocateGroup { reports: vec![report(0, 1, chunks)], ..allocate_request(blob, 1, 0, 2) };
+    let chunks =
+        vec![chunk(0, CHUNK, 0, &[1, 2]), chunk(2, CHUNK, 0, &[2, 3]), chunk(5, 9, 0, &[2, 3])];
+    let request =
+        AllocateGroup { reports: vec![report(0, 1, chunks)], ..allocate_request(blob, 1, 0, 2) };
     machine.allocate(request, &[4, 3]).unwrap();
     machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 4]).unwrap();
 
@@ -179,7 +231,10 @@ fn an_open_upload_shows_its_placements_and_the_chunks_that_are_safe() {
     };
     let groups = locate_from(&machine, blob, 1, 0).unwrap();
     assert_eq!(groups[0].allocation.nodes, ids(&[4, 3]));
-    assert_eq!((groups[0].allocation.epoch, groups[0].allocation.write_quorum.copies), (Epoch(2), 2));
+    assert_eq!(
+        (groups[0].allocation.epoch, groups[0].allocation.write_quorum.copies),
+        (Epoch(2), 2)
+    );
     assert_eq!(groups[0].chunks, [recorded(0, CHUNK), recorded(2, CHUNK), recorded(5, 9)]);
     assert_eq!((groups[1].allocation.nodes.clone(), groups[1].chunks.len()), (ids(&[1, 4]), 0));
     assert_eq!(locate_from(&machine, blob, 1, 1).unwrap(), groups[1..]);
@@ -197,8 +252,10 @@ fn a_page_of_an_open_upload_fits_a_message() {
     let blob = open(&mut machine, 1, "a");
     for group in 0..70 {
         let chunks = (0..16).map(|slot| chunk(group * 16 + slot, CHUNK, 0, &[1, 2, 3])).collect();
-        let request =
-            AllocateGroup { reports: vec![report(group, 1, chunks)], ..allocate_request(blob, 1, group + 1, 1) };
+        let request = AllocateGroup {
+            reports: vec![report(group, 1, chunks)],
+            ..allocate_request(blob, 1, group + 1, 1)
+        };
         machine.allocate(request, &[1, 2, 3]).unwrap();
     }
 
@@ -229,13 +286,17 @@ fn a_resumed_upload_replaces_a_file_that_came_later_only_on_request() {
         vec![report(group, 1, chunks)]
     };
     machine
-        .allocate(AllocateGroup { reports: full_chunks(0, 16), ..allocate_request(blob, 3, 1, 1) }, &[1, 2, 3])
+        .allocate(
+            AllocateGroup { reports: full_chunks(0, 16), ..allocate_request(blob, 3, 1, 1) },
+            &[1, 2, 3],
+        )
         .unwrap();
     machine.commit(finished(blob, 3, SIZE, full_chunks(1, 4))).unwrap();
     assert_eq!(machine.stat("a").unwrap().blob, Some(blob));
 }
 
-/// Tests guarantees A20 and A21: late requests of a resumed upload change nothing, even after a deletion.
+/// Tests guarantees A20 and A21: late requests of a resumed upload change nothing, even after a
+/// deletion.
 #[test]
 fn late_requests_of_a_resumed_upload_do_not_restore_a_deleted_file() {
     let mut machine = Machine::with_nodes(3);
@@ -243,7 +304,8 @@ fn late_requests_of_a_resumed_upload_do_not_restore_a_deleted_file() {
     let blob = machine.create(request, &[1, 2, 3]).unwrap().blob;
     let resume = resume_request(2, "a", u64::from(CHUNK));
     machine.apply(resume.clone()).unwrap();
-    let commit = finished(blob, 2, u64::from(CHUNK), vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]);
+    let commit =
+        finished(blob, 2, u64::from(CHUNK), vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])]);
     let first_result = machine.commit(commit.clone());
 
     assert_eq!(machine.apply(resume.clone()), Err(Refusal::NameExists));
@@ -252,7 +314,10 @@ fn late_requests_of_a_resumed_upload_do_not_restore_a_deleted_file() {
     let before = machine.state.pairs.clone();
     assert_eq!(machine.apply(resume).unwrap(), FoundUpload::Nothing);
     assert_eq!(machine.commit(commit), first_result, "the reply to a repeated request");
-    assert_eq!(machine.allocate(allocate_request(blob, 2, 0, 2), &[1, 2]), Err(Refusal::UploadGone));
+    assert_eq!(
+        machine.allocate(allocate_request(blob, 2, 0, 2), &[1, 2]),
+        Err(Refusal::UploadGone)
+    );
     assert_eq!(machine.state.pairs, before);
     assert_eq!(machine.names(), [""; 0]);
 }
@@ -263,7 +328,8 @@ fn a_node_with_another_store_is_not_asked_for_chunks_of_an_earlier_placement() {
     let blob = open(&mut machine, 1, "a");
     machine.register(2, 20, 99).unwrap();
 
-    let nodes = |machine: &Machine| locate_from(machine, blob, 1, 0).unwrap()[0].allocation.nodes.clone();
+    let nodes =
+        |machine: &Machine| locate_from(machine, blob, 1, 0).unwrap()[0].allocation.nodes.clone();
     assert_eq!(nodes(&machine), ids(&[1, 3]));
 
     machine.allocate(allocate_request(blob, 1, 0, 2), &[1, 2, 3]).unwrap();

@@ -17,13 +17,30 @@ fn lock(mode: LockMode, range: Range<u64>) -> Lock {
 }
 
 /// Builds a session's next claim request. Passing `None` for `locks` releases the claim.
-fn request(machine: &Machine, session: SessionId, file: &FileInfo, locks: Option<&[Lock]>) -> SetClaim {
-    SetClaim { session, inode: file.inode, number: machine.log.len() as u64, locks: locks.map(<[Lock]>::to_vec) }
+fn request(
+    machine: &Machine,
+    session: SessionId,
+    file: &FileInfo,
+    locks: Option<&[Lock]>,
+) -> SetClaim {
+    SetClaim {
+        session,
+        inode: file.inode,
+        number: machine.log.len() as u64,
+        locks: locks.map(<[Lock]>::to_vec),
+    }
 }
 
 /// Sets or releases a session's claim on a file, and returns false on a conflict.
-fn claim(machine: &mut Machine, session: SessionId, file: &FileInfo, locks: Option<&[Lock]>) -> Result<bool, Refusal> {
-    machine.apply(request(machine, session, file, locks)).map(|outcome| outcome != ClaimOutcome::Conflict)
+fn claim(
+    machine: &mut Machine,
+    session: SessionId,
+    file: &FileInfo,
+    locks: Option<&[Lock]>,
+) -> Result<bool, Refusal> {
+    machine
+        .apply(request(machine, session, file, locks))
+        .map(|outcome| outcome != ClaimOutcome::Conflict)
 }
 
 #[test]
@@ -31,7 +48,12 @@ fn locks_of_one_kind_conflict_where_they_overlap_unless_both_are_shared() {
     let (mut machine, file) = with_file();
     let first = open(&mut machine);
     let second = open(&mut machine);
-    let outcome = machine.apply(request(&machine, first, &file, Some(&[lock(Shared, 0..10), lock(Exclusive, 20..30)])));
+    let outcome = machine.apply(request(
+        &machine,
+        first,
+        &file,
+        Some(&[lock(Shared, 0..10), lock(Exclusive, 20..30)]),
+    ));
     assert_eq!(outcome, Ok(ClaimOutcome::Granted(Some(Box::new(file.clone())))));
 
     for (new_lock, is_granted) in [
@@ -41,14 +63,21 @@ fn locks_of_one_kind_conflict_where_they_overlap_unless_both_are_shared() {
         (lock(Shared, 29..99), false),
         (Lock { kind: LockKind::Flock, ..lock(Exclusive, Lock::WHOLE_FILE) }, true),
     ] {
-        let conflict_query =
-            FindConflict { session: Some(second), inode: file.inode, lock: new_lock.clone(), waits: false };
+        let conflict_query = FindConflict {
+            session: Some(second),
+            inode: file.inode,
+            lock: new_lock.clone(),
+            waits: false,
+        };
         assert_eq!(find_conflict(&machine.state, &conflict_query).unwrap().is_none(), is_granted);
         assert_eq!(claim(&mut machine, second, &file, Some(&[new_lock])), Ok(is_granted));
     }
 
     assert_eq!(machine.apply(EndSession { session: first }), Ok(Some("host".to_owned())));
-    assert_eq!(claim(&mut machine, second, &file, Some(&[lock(Exclusive, Lock::WHOLE_FILE)])), Ok(true));
+    assert_eq!(
+        claim(&mut machine, second, &file, Some(&[lock(Exclusive, Lock::WHOLE_FILE)])),
+        Ok(true)
+    );
     let claims = list_claims(&machine.state, &ListClaims { session: second, after: None }).unwrap();
     assert_eq!((claims.len(), &claims[0].name), (1, &file.name));
 }
@@ -68,13 +97,21 @@ fn a_late_or_repeated_request_changes_nothing() {
 
     // A granted request is granted again.
     let granted_request = request(&machine, second, &file, Some(&locks));
-    assert!((0..2).all(|_| matches!(machine.apply(granted_request.clone()), Ok(ClaimOutcome::Granted(_)))));
+    assert!(
+        (0..2).all(|_| matches!(
+            machine.apply(granted_request.clone()),
+            Ok(ClaimOutcome::Granted(_))
+        ))
+    );
 
     // A refused request stays refused, even after the conflicting lock is released.
     let refused_request = request(&machine, first, &file, Some(&locks));
     assert_eq!(machine.apply(refused_request.clone()), Ok(ClaimOutcome::Conflict));
     claim(&mut machine, second, &file, None).unwrap();
-    assert_eq!((machine.apply(refused_request), machine.rows_of(CLAIMS.number())), (Ok(ClaimOutcome::Conflict), 0));
+    assert_eq!(
+        (machine.apply(refused_request), machine.rows_of(CLAIMS.number())),
+        (Ok(ClaimOutcome::Conflict), 0)
+    );
 }
 
 #[test]
@@ -83,7 +120,8 @@ fn a_change_that_depends_on_an_ended_session_is_refused_unless_it_was_executed()
     let session = open(&mut machine);
     let _ = machine.upload("b", 1);
     let delete = |machine: &Machine, id, text| {
-        RequestKey { session: Some(session), ..machine.key(id) }.of(DeleteFile { path: path(text), expected: None })
+        RequestKey { session: Some(session), ..machine.key(id) }
+            .of(DeleteFile { path: path(text), expected: None })
     };
     let early_request = delete(&machine, 1, "a");
     let late_request = delete(&machine, 2, "b");
@@ -108,7 +146,10 @@ fn only_its_user_uses_a_session_and_an_administrator_can_end_it() {
     assert_eq!(query(session_lease(&machine.state, session, "other")), Err(Refusal::NotPermitted));
     assert_eq!(machine.apply(EndSession { session }), Err(Refusal::NotPermitted));
 
-    let entry = Entry { caller: Caller::Admin("other".to_owned()), ..machine.entry(EndSession { session }) };
+    let entry = Entry {
+        caller: Caller::Admin("other".to_owned()),
+        ..machine.entry(EndSession { session })
+    };
     machine.execute(entry).unwrap();
     assert_eq!(query(session_lease(&machine.state, session, "client")), Err(Refusal::SessionEnded));
 }
@@ -126,8 +167,15 @@ fn a_claimed_file_outlives_its_grace_period_a_purge_and_a_lack_of_space() {
         if purges {
             machine.purge("a");
         }
-        machine.wait(if purges || is_short { crate::limit::DELETE_GRACE_MIN_MS } else { delete_grace_ms() });
-        assert!(machine.origins(&file).is_ok() && machine.locate_in(file.inode, file.blob.unwrap()).is_ok());
+        machine.wait(if purges || is_short {
+            crate::limit::DELETE_GRACE_MIN_MS
+        } else {
+            delete_grace_ms()
+        });
+        assert!(
+            machine.origins(&file).is_ok()
+                && machine.locate_in(file.inode, file.blob.unwrap()).is_ok()
+        );
 
         assert_eq!(machine.apply(ReclaimSpace { is_short, ..ReclaimSpace::default() }), Ok(true));
         let file = machine.send(write(&file, 0..10)).unwrap();
@@ -136,7 +184,10 @@ fn a_claimed_file_outlives_its_grace_period_a_purge_and_a_lack_of_space() {
         machine.apply(EndSession { session }).unwrap();
         machine.wait(PURGE_DELAY_MS);
         machine.reclaim_all();
-        assert_eq!((machine.by_id(file.inode), machine.rows_of(BLOBS.number())), (Err(Refusal::NotFound), 0));
+        assert_eq!(
+            (machine.by_id(file.inode), machine.rows_of(BLOBS.number())),
+            (Err(Refusal::NotFound), 0)
+        );
     }
 }
 
@@ -177,7 +228,10 @@ fn bad_requests_are_refused() {
     let label = "a".repeat(SESSION_LABEL_BYTES_MAX + 1);
     assert_eq!(machine.once(OpenSession { label }), Err(Refusal::Malformed));
 
-    assert_eq!(claim(&mut machine, session, &file, Some(&[lock(Shared, 5..5)])), Err(Refusal::Malformed));
+    assert_eq!(
+        claim(&mut machine, session, &file, Some(&[lock(Shared, 5..5)])),
+        Err(Refusal::Malformed)
+    );
     let many = vec![lock(Shared, 0..1); FILE_LOCKS_MAX + 1];
     assert_eq!(claim(&mut machine, session, &file, Some(&many)), Err(Refusal::TooManyLocks));
 
@@ -220,7 +274,10 @@ fn an_expired_session_returns_with_its_locks_if_nobody_has_used_its_files() {
     machine.user = "client";
     assert!((0..2).all(|_| machine.apply(ResumeSession { session }).is_ok()));
     assert_eq!(claim(&mut machine, other, &file, Some(&[lock(Exclusive, 0..1)])), Ok(false));
-    assert_eq!(machine.rows_of(EXPIRED_SESSIONS.number()) + machine.rows_of(EXPIRED_LOCKS.number()), 0);
+    assert_eq!(
+        machine.rows_of(EXPIRED_SESSIONS.number()) + machine.rows_of(EXPIRED_LOCKS.number()),
+        0
+    );
 }
 
 #[test]
@@ -236,7 +293,9 @@ fn sessions_that_share_a_lock_all_return() {
 
     // Shrinking a lock does not count as taking a new one.
     claim(&mut machine, third, &file, Some(&[lock(Shared, 0..1)])).unwrap();
-    assert!([first, second].iter().all(|&session| machine.apply(ResumeSession { session }).is_ok()));
+    assert!(
+        [first, second].iter().all(|&session| machine.apply(ResumeSession { session }).is_ok())
+    );
 }
 
 #[test]
@@ -261,7 +320,11 @@ fn an_expired_session_stays_ended_after_any_use_of_its_files() {
     for (number, use_file) in uses.into_iter().enumerate() {
         let (mut machine, file, session) = with_expired_session();
         use_file(&mut machine, &file, session);
-        assert_eq!(machine.apply(ResumeSession { session }), Err(Refusal::SessionEnded), "{number}");
+        assert_eq!(
+            machine.apply(ResumeSession { session }),
+            Err(Refusal::SessionEnded),
+            "{number}"
+        );
     }
 }
 
@@ -277,7 +340,12 @@ fn an_expired_session_is_kept_for_a_day() {
 #[test]
 fn an_expired_session_stays_ended_after_a_test_has_found_no_conflict() {
     let (mut machine, file, session) = with_expired_session();
-    let test = FindConflict { session: None, inode: file.inode, lock: lock(Exclusive, 0..1), waits: false };
+    let test = FindConflict {
+        session: None,
+        inode: file.inode,
+        lock: lock(Exclusive, 0..1),
+        waits: false,
+    };
     let (conflict, forget) = query(machine.access().test_lock(&test)).unwrap();
     assert_eq!((conflict, &forget.sessions[..]), (None, &[session][..]));
 

@@ -29,14 +29,22 @@ pub fn small(machine: &Machine, number: BlobNumber) -> SmallBlob {
 
 /// Returns a commit that stores a small blob under the name `text`.
 pub fn stored_as(text: &str, blob: SmallBlob) -> CheckedCommit {
-    whole(text, Expect::Any, blob.chunk.length.into()).with_upload(Some(CheckedUpload::Small(Box::new(blob))))
+    whole(text, Expect::Any, blob.chunk.length.into())
+        .with_upload(Some(CheckedUpload::Small(Box::new(blob))))
 }
 
 /// Returns the leader's verdict when node 3 lists the blob's only chunk in its inventory.
 fn inventory_verdict(machine: &Machine, blob: BlobNumber) -> CheckedInventory {
-    let records = vec![InventoryRecord { chunk: chunk_id(blob, ChunkIndex(0)), epoch: Epoch::FIRST }];
+    let records =
+        vec![InventoryRecord { chunk: chunk_id(blob, ChunkIndex(0)), epoch: Epoch::FIRST }];
     let request = CheckInventory { after: None, records, is_last: true };
-    check_inventory(&machine.state, NodeId(3), OtherCopies::on(&BTreeSet::from([NodeId(3)])), &request).unwrap()
+    check_inventory(
+        &machine.state,
+        NodeId(3),
+        OtherCopies::on(&BTreeSet::from([NodeId(3)])),
+        &request,
+    )
+    .unwrap()
 }
 
 #[test]
@@ -49,11 +57,16 @@ fn one_entry_gives_the_same_state_as_a_whole_upload() {
         let mut regular_machine = machine.clone();
         let small_blob = small(&machine, counters(&machine.state).unwrap().next_blob);
         let new_upload = regular_machine.create(replace_request(1, text), &[1, 2, 3]).unwrap();
-        let upload =
-            CheckedUpload::Open(finished(new_upload.blob, 1, 9, vec![report(0, 1, vec![small_blob.chunk.clone()])]));
+        let upload = CheckedUpload::Open(finished(
+            new_upload.blob,
+            1,
+            9,
+            vec![report(0, 1, vec![small_blob.chunk.clone()])],
+        ));
         let command = stored_as(text, small_blob);
-        let expected =
-            regular_machine.apply(request_key(request, 0).of(command.clone().with_upload(Some(upload)))).unwrap();
+        let expected = regular_machine
+            .apply(request_key(request, 0).of(command.clone().with_upload(Some(upload))))
+            .unwrap();
 
         // Store it as a small file with the same blob number, so that all records can be compared.
         let mut counters = counters(&machine.state).unwrap();
@@ -121,7 +134,10 @@ fn a_file_is_refused_if_its_chunk_or_its_id_does_not_count() {
     };
 
     for (upload, refusal) in [
-        (modified(|upload| upload.blob.number = BlobNumber(upload.blob.number.0 - 1)), Refusal::TokenExpired),
+        (
+            modified(|upload| upload.blob.number = BlobNumber(upload.blob.number.0 - 1)),
+            Refusal::TokenExpired,
+        ),
         (modified(|upload| upload.blob.number = BlobNumber(u64::MAX)), Refusal::TokenExpired),
         (modified(|upload| upload.nodes.clear()), Refusal::TooFewNodes { needed: 2, available: 0 }),
         (modified(|upload| upload.nodes[0].generation = 1), Refusal::CopiesLost),
@@ -136,7 +152,8 @@ fn a_file_is_refused_if_its_chunk_or_its_id_does_not_count() {
         assert_eq!(machine.once(stored_as("a", upload.clone())), Err(refusal), "{upload:?}");
     }
 
-    // Node 3, which has no replica, can lose its store without harm. Node 1, which has proved its replica, cannot.
+    // Node 3, which has no replica, can lose its store without harm. Node 1, which has proved its
+    // replica, cannot.
     machine.register(3, 8, 8).unwrap();
     machine.clone().once(stored_as("a", upload.clone())).unwrap();
     machine.register(1, 9, 9).unwrap();
@@ -147,17 +164,27 @@ fn a_file_is_refused_if_its_chunk_or_its_id_does_not_count() {
 fn a_chunk_is_kept_until_its_file_can_no_longer_be_stored() {
     let mut machine = Machine::with_nodes(3);
     let blob = reserve(&mut machine);
-    assert_eq!(inventory_verdict(&machine, blob), CheckedInventory { is_partial: true, ..CheckedInventory::default() });
+    assert_eq!(
+        inventory_verdict(&machine, blob),
+        CheckedInventory { is_partial: true, ..CheckedInventory::default() }
+    );
 
     machine.now += RESERVED_IDS_MS;
     machine.apply(Tick).unwrap();
-    assert_eq!(inventory_verdict(&machine, blob), CheckedInventory { is_partial: true, ..CheckedInventory::default() });
-    let late_commit = stored_as("a", SmallBlob { until: ClusterTime(u64::MAX), ..small(&machine, blob) });
+    assert_eq!(
+        inventory_verdict(&machine, blob),
+        CheckedInventory { is_partial: true, ..CheckedInventory::default() }
+    );
+    let late_commit =
+        stored_as("a", SmallBlob { until: ClusterTime(u64::MAX), ..small(&machine, blob) });
     machine.clone().once(late_commit.clone()).unwrap();
 
     machine.now += 1;
     machine.apply(Tick).unwrap();
-    assert_eq!(inventory_verdict(&machine, blob), CheckedInventory { garbage: vec![0], ..CheckedInventory::default() });
+    assert_eq!(
+        inventory_verdict(&machine, blob),
+        CheckedInventory { garbage: vec![0], ..CheckedInventory::default() }
+    );
     assert_eq!(machine.once(late_commit), Err(Refusal::TokenExpired));
 }
 
@@ -191,14 +218,30 @@ fn a_client_brings_back_what_the_leader_has_signed() {
     let nodes = StorageNodes::read(&machine.state).unwrap();
 
     // The leader places the blob and signs a permit.
-    let address = |node| NodeAddress { node: NodeId(node), address: nodes.get(NodeId(node)).unwrap().address };
-    let Allocation { blob, group, epoch, chunk_size, write_quorum, .. } =
-        small_file_placement(expected_blob.blob, expected_blob.chunk_size, WriteQuorum::anywhere(2), vec![]);
+    let address = |node| NodeAddress {
+        node: NodeId(node),
+        address: nodes.get(NodeId(node)).unwrap().address,
+    };
+    let Allocation { blob, group, epoch, chunk_size, write_quorum, .. } = small_file_placement(
+        expected_blob.blob,
+        expected_blob.chunk_size,
+        WriteQuorum::anywhere(2),
+        vec![],
+    );
     let addresses = (1..=3).map(address).collect();
     let domains = [1, 1, 2].map(|host| crate::location::Domains([0, 0, host])).to_vec();
-    let placement =
-        GroupPlacement { blob, group, epoch, chunk_size, write_quorum, nodes: addresses, domains, tokens: vec![] };
-    let permit = nodes.leader_key().unwrap().issue(&placement.permission(CLIENT), expected_blob.until);
+    let placement = GroupPlacement {
+        blob,
+        group,
+        epoch,
+        chunk_size,
+        write_quorum,
+        nodes: addresses,
+        domains,
+        tokens: vec![],
+    };
+    let permit =
+        nodes.leader_key().unwrap().issue(&placement.permission(CLIENT), expected_blob.until);
 
     // Nodes 1 and 2 prove their replicas.
     let mut chunk_report = expected_blob.chunk.clone();
@@ -211,8 +254,11 @@ fn a_client_brings_back_what_the_leader_has_signed() {
         )
     };
     chunk_report.proofs = vec![prove(1), prove(2)];
-    let request =
-        SmallUpload { prepared: PreparedBlob { replication: 3, placement, permit }, chunk_size, chunk: chunk_report };
+    let request = SmallUpload {
+        prepared: PreparedBlob { replication: 3, placement, permit },
+        chunk_size,
+        chunk: chunk_report,
+    };
     assert_eq!(confirm_small_file(&nodes, CLIENT, request.clone()), Ok(expected_blob));
 
     assert_eq!(confirm_small_file(&nodes, "other", request.clone()), Err(Refusal::TokenInvalid));

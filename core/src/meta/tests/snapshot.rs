@@ -24,7 +24,12 @@ impl Machine {
     }
 
     /// Applies an action, such as a deletion or a hold, to a snapshot.
-    pub(super) fn act(&mut self, directory: &str, name: &str, action: SnapshotAction) -> Result<(), Refusal> {
+    pub(super) fn act(
+        &mut self,
+        directory: &str,
+        name: &str,
+        action: SnapshotAction,
+    ) -> Result<(), Refusal> {
         self.once(ChangeSnapshot { directory: by_name(directory), name: name.to_owned(), action })
     }
 
@@ -46,11 +51,15 @@ impl Machine {
                     ListEntry::File(file) => self.origins(file).unwrap(),
                     ListEntry::Directory(_) => Origins::new(),
                 };
-                contents.insert(entry.text().to_string()[prefix.len()..].to_owned(), (entry.attributes(), origins));
+                contents.insert(
+                    entry.text().to_string()[prefix.len()..].to_owned(),
+                    (entry.attributes(), origins),
+                );
                 request.after = Some(entry.text());
             }
 
-            // A page can end at a name that the snapshot does not contain. Continue after that name.
+            // A page can end at a name that the snapshot does not contain. Continue after that
+            // name.
             if let Some(PassedName::Absent(name)) = page.passed.0 {
                 request.after = Some(name);
             }
@@ -60,7 +69,8 @@ impl Machine {
         }
     }
 
-    /// Returns the sorted differences between two snapshots, or up to the live state if `to` is `None`.
+    /// Returns the sorted differences between two snapshots, or up to the live state if `to` is
+    /// `None`.
     fn differences(&self, directory: &str, from: &str, to: Option<&str>) -> Vec<Difference> {
         let from = from.to_owned();
         let to = to.map(str::to_owned);
@@ -79,14 +89,25 @@ impl Machine {
     }
 
     /// Looks up `relative_name` below `start` in a snapshot, or `start` itself if there is no name.
-    fn open_past(&self, start: Revision, relative_name: Option<&str>) -> Result<Option<ListEntry>, Refusal> {
-        query(self.access().open_in_snapshot(&OpenInSnapshot { start, name: relative_name.map(name) }))
-            .map(|reply| reply.0.entry)
+    fn open_past(
+        &self,
+        start: Revision,
+        relative_name: Option<&str>,
+    ) -> Result<Option<ListEntry>, Refusal> {
+        query(
+            self.access()
+                .open_in_snapshot(&OpenInSnapshot { start, name: relative_name.map(name) }),
+        )
+        .map(|reply| reply.0.entry)
     }
 
     /// Lists the names in a directory of a snapshot.
     fn list_past(&self, directory: Revision) -> Result<Vec<String>, Refusal> {
-        let page = query(self.access().list_in_snapshot(&ListInSnapshot { directory, after: None, limit: 9 }))?;
+        let page = query(self.access().list_in_snapshot(&ListInSnapshot {
+            directory,
+            after: None,
+            limit: 9,
+        }))?;
         Ok(page.entries.iter().map(|entry| entry.text().to_string()).collect())
     }
 
@@ -101,8 +122,10 @@ impl Machine {
     }
 
     pub(super) fn snapshot_names(&self, directory: &str) -> Vec<String> {
-        let snapshots =
-            self.access().list_snapshots(&ListSnapshots { directory: by_name(directory), after: None }).unwrap();
+        let snapshots = self
+            .access()
+            .list_snapshots(&ListSnapshots { directory: by_name(directory), after: None })
+            .unwrap();
         snapshots.into_iter().map(|info| info.name).collect()
     }
 }
@@ -184,9 +207,8 @@ fn a_difference_has_the_former_name_of_an_edited_file_with_another_first_name() 
 
     let differences = machine.differences("r", "s", None);
     assert!(
-        differences
-            .iter()
-            .any(|difference| difference.name[..] == *b"d/a" && difference.kind == DifferenceKind::Modified),
+        differences.iter().any(|difference| difference.name[..] == *b"d/a"
+            && difference.kind == DifferenceKind::Modified),
         "{differences:?}"
     );
 }
@@ -228,7 +250,10 @@ fn a_write_during_a_deletion_does_not_hide_the_older_value() {
 
     machine.expire_all();
     consistency::check(&machine.state);
-    assert_eq!((machine.contents("r/.snapshots/s/"), machine.rows_of(DELETED_SNAPSHOTS.number())), (contents, 0));
+    assert_eq!(
+        (machine.contents("r/.snapshots/s/"), machine.rows_of(DELETED_SNAPSHOTS.number())),
+        (contents, 0)
+    );
 }
 
 #[test]
@@ -236,11 +261,19 @@ fn a_client_of_level_1_sees_no_snapshots() {
     let (machine, ..) = with_snapshot();
     let visibility_at = |level| {
         let access = machine.access().up_to(level);
-        let page = access.list(&ListFiles { prefix: "r/.snapshots/".into(), after: None, limit: 9 }).unwrap();
-        (access.find_entry(&by_name("r/.snapshots")).unwrap().entry.is_some(), !page.entries.is_empty())
+        let page = access
+            .list(&ListFiles { prefix: "r/.snapshots/".into(), after: None, limit: 9 })
+            .unwrap();
+        (
+            access.find_entry(&by_name("r/.snapshots")).unwrap().entry.is_some(),
+            !page.entries.is_empty(),
+        )
     };
 
-    assert_eq!([FormatLevel::FIRST, FormatLevel::SECOND].map(visibility_at), [(false, false), (true, true)]);
+    assert_eq!(
+        [FormatLevel::FIRST, FormatLevel::SECOND].map(visibility_at),
+        [(false, false), (true, true)]
+    );
 }
 
 #[test]
@@ -264,10 +297,13 @@ fn a_listing_of_a_snapshot_needs_no_scan_for_each_name() {
 #[test]
 fn scans_of_nested_snapshots_return_the_same_in_pages_of_any_size() {
     let mut machine = with_snapshot().0;
-    let put =
-        |machine: &mut Machine, number| machine.send(whole(&format!("r/in/{number:02}"), Expect::Any, 0)).unwrap();
-    let original_inodes = Vec::from_iter((0..24).step_by(2).map(|number| put(&mut machine, number).inode));
-    let snapshots = [("r", "outer"), ("r/in", "inner")].map(|(root, name)| machine.take(root, name).unwrap());
+    let put = |machine: &mut Machine, number| {
+        machine.send(whole(&format!("r/in/{number:02}"), Expect::Any, 0)).unwrap()
+    };
+    let original_inodes =
+        Vec::from_iter((0..24).step_by(2).map(|number| put(&mut machine, number).inode));
+    let snapshots =
+        [("r", "outer"), ("r/in", "inner")].map(|(root, name)| machine.take(root, name).unwrap());
 
     // Replace some files, and add others between them.
     for number in (0..24).filter(|number| number % 5 < 3) {
@@ -280,8 +316,9 @@ fn scans_of_nested_snapshots_return_the_same_in_pages_of_any_size() {
         let mut scanned_inodes = Vec::new();
         let mut after = None;
         loop {
-            let names =
-                ENTRIES.range((directory, NameBytes::default())..(InodeId(directory.0 + 1), NameBytes::default()));
+            let names = ENTRIES.range(
+                (directory, NameBytes::default())..(InodeId(directory.0 + 1), NameBytes::default()),
+            );
             let page = names.after_key(after).rows(&view, limit).unwrap();
             scanned_inodes.extend(page.iter().map(|(_, target)| target.inode()));
             after = page.last().map(|(key, _)| key.clone());
@@ -307,7 +344,10 @@ fn no_hard_link_and_no_directory_crosses_a_root() {
     machine.link(linked.inode, "new/a").unwrap();
     let prepare = PrepareSnapshots { directory: by_name("new") };
     assert_eq!(machine.take("new", "s"), Err(LinksUnchecked.into()));
-    assert_eq!(machine.apply(prepare.clone()), Ok(RootReadiness::CrossingLinks(vec![name("new/a")])));
+    assert_eq!(
+        machine.apply(prepare.clone()),
+        Ok(RootReadiness::CrossingLinks(vec![name("new/a")]))
+    );
 
     machine.link(linked.inode, "new/b").unwrap();
     machine.remove("out/a");
@@ -342,21 +382,36 @@ fn a_directory_is_not_restored_outside_of_its_root_and_a_root_can_move() {
 #[test]
 fn a_snapshot_keeps_the_copies_of_a_file_and_has_them_repaired() {
     let (mut machine, file, _) = with_snapshot();
-    let groups =
-        Vec::from_iter(machine.extents(file.revision()).unwrap().into_iter().map(|(blob, ..)| (blob, GroupIndex(0))));
+    let groups = Vec::from_iter(
+        machine
+            .extents(file.revision())
+            .unwrap()
+            .into_iter()
+            .map(|(blob, ..)| (blob, GroupIndex(0))),
+    );
     let needs = |machine: &Machine| {
         let facts = group_facts(&machine.state, &groups).unwrap();
-        facts.iter().map(|group| (group.purpose == FileStatus::Visible, group.replication)).collect::<BTreeSet<_>>()
+        facts
+            .iter()
+            .map(|group| (group.purpose == FileStatus::Visible, group.replication))
+            .collect::<BTreeSet<_>>()
     };
 
     machine.once(SetReplication { target: by_name("r/d/a"), copies: Some(1) }).unwrap();
     machine.remove("r/d/a");
     machine.wait(delete_grace_ms());
-    assert_eq!(needs(&machine), [(true, 3)].into(), "the snapshot reads the extents of the expired file");
+    assert_eq!(
+        needs(&machine),
+        [(true, 3)].into(),
+        "the snapshot reads the extents of the expired file"
+    );
 
     machine.reclaim_all();
     assert_eq!(needs(&machine), [(true, 3)].into());
-    assert_eq!(machine.access().list_roots(&ListRoots { after: None }).unwrap().roots[0].kept_bytes, 40);
+    assert_eq!(
+        machine.access().list_roots(&ListRoots { after: None }).unwrap().roots[0].kept_bytes,
+        40
+    );
 }
 
 #[test]
@@ -372,9 +427,14 @@ fn only_an_administrator_lowers_the_copies_in_a_snapshot() {
     machine.once(SetReplication { target: by_name("r/d/a"), copies: Some(1) }).unwrap();
 
     let past = machine.past_id("r/.snapshots/s/d/a");
-    let request =
-        SetReferenceCopies { reference: ReferenceId::Snapshot(past.inode.original(), past.commit), copies: Some(2) };
-    assert_eq!((machine.once(request).err(), copies(&machine)), (Some(Refusal::NotPermitted), [3].into()));
+    let request = SetReferenceCopies {
+        reference: ReferenceId::Snapshot(past.inode.original(), past.commit),
+        copies: Some(2),
+    };
+    assert_eq!(
+        (machine.once(request).err(), copies(&machine)),
+        (Some(Refusal::NotPermitted), [3].into())
+    );
 
     machine.user = ADMIN;
     machine.once(request).unwrap();
@@ -390,11 +450,17 @@ fn a_client_walks_through_snapshots_by_ids_until_they_are_deleted() {
 
     // Walk down from `.snapshots`.
     let snapshots_id = machine.past_id("r/.snapshots");
-    let child_id = |start, name| machine.open_past(start, Some(name)).unwrap().and_then(|entry| entry.in_snapshot());
-    let [d_in_s, d_in_t] = ["s", "t"].map(|name| child_id(child_id(snapshots_id, name).unwrap(), "d").unwrap());
+    let child_id = |start, name| {
+        machine.open_past(start, Some(name)).unwrap().and_then(|entry| entry.in_snapshot())
+    };
+    let [d_in_s, d_in_t] =
+        ["s", "t"].map(|name| child_id(child_id(snapshots_id, name).unwrap(), "d").unwrap());
     let past = child_id(d_in_s, "a").unwrap();
     assert_eq!((past.inode.original(), child_id(d_in_t, "a")), (file.inode, None));
-    assert_eq!([snapshots_id, d_in_s, d_in_t].map(|id| machine.list_past(id).unwrap().join(" ")), ["s/ t/", "a", ""]);
+    assert_eq!(
+        [snapshots_id, d_in_s, d_in_t].map(|id| machine.list_past(id).unwrap().join(" ")),
+        ["s/ t/", "a", ""]
+    );
 
     // Walk back up to the live directory.
     let directory = |machine: &Machine, id| match machine.open_past(id, None) {
@@ -409,16 +475,23 @@ fn a_client_walks_through_snapshots_by_ids_until_they_are_deleted() {
     );
 
     // A forged id does not reach directories outside the snapshot.
-    let outside = [InodeId::ROOT, machine.inode("out")].map(|id| Revision { inode: id.in_snapshots(), ..d_in_s });
+    let outside = [InodeId::ROOT, machine.inode("out")]
+        .map(|id| Revision { inode: id.in_snapshots(), ..d_in_s });
     assert_eq!(outside.map(|id| machine.open_past(id, None)), [Ok(None), Ok(None)]);
     assert_eq!(machine.list_past(past), Err(Refusal::DirectoryGone));
 
     // The ids of a deleted snapshot stay invalid, even if a new snapshot takes its name.
     machine.act("r", "s", SnapshotAction::Delete).unwrap();
     let after = directory(&machine, snapshots_id);
-    assert!(after.attributes.modified > before.attributes.modified && (before.entries, after.entries) == (2, 1));
+    assert!(
+        after.attributes.modified > before.attributes.modified
+            && (before.entries, after.entries) == (2, 1)
+    );
     machine.take("r", "s").unwrap();
-    assert_eq!((machine.open_past(past, None), machine.list_past(d_in_s)), (Ok(None), Err(Refusal::DirectoryGone)));
+    assert_eq!(
+        (machine.open_past(past, None), machine.list_past(d_in_s)),
+        (Ok(None), Err(Refusal::DirectoryGone))
+    );
 }
 
 #[test]
@@ -429,13 +502,17 @@ fn a_page_passes_over_a_bounded_number_of_later_names() {
         machine.send(whole(&format!("r/d/{number:05}"), Expect::Absent, 0)).unwrap();
     }
 
-    let mut request = ListInSnapshot { directory: machine.past_id("r/.snapshots/s/d"), after: None, limit: 9 };
+    let mut request =
+        ListInSnapshot { directory: machine.past_id("r/.snapshots/s/d"), after: None, limit: 9 };
     let page = machine.access().list_in_snapshot(&request).unwrap();
     let Some(PassedName::Absent(last)) = page.passed.0 else { panic!("{page:?}") };
 
     request.after = Some(last);
     let page = machine.access().list_in_snapshot(&request).unwrap();
-    assert_eq!((page.entries.len(), page.more, machine.contents("r/.snapshots/s/")), (1, false, contents));
+    assert_eq!(
+        (page.entries.len(), page.more, machine.contents("r/.snapshots/s/")),
+        (1, false, contents)
+    );
 }
 
 #[test]
@@ -466,7 +543,8 @@ fn present_grants_on_the_directories_of_that_time_decide() {
     machine.send(whole("home/alice/own", Expect::Absent, 9)).unwrap();
     machine.take("home", "s").unwrap();
     let secret = machine.access().stat(&by_name("home/.snapshots/s/bob/secret")).unwrap();
-    let [top, bob] = ["home/.snapshots/s", "home/.snapshots/s/bob"].map(|name| machine.past_id(name));
+    let [top, bob] =
+        ["home/.snapshots/s", "home/.snapshots/s/bob"].map(|name| machine.past_id(name));
 
     // Bob's file gets new content and moves into alice's home.
     machine.send(rewrite(&file, 1)).unwrap();
@@ -474,17 +552,29 @@ fn present_grants_on_the_directories_of_that_time_decide() {
 
     // By name, alice reaches only her own part of the snapshot.
     machine.user = "alice";
-    assert_eq!(Vec::from_iter(machine.contents("home/.snapshots/s/alice/").into_keys()), ["", "own"]);
+    assert_eq!(
+        Vec::from_iter(machine.contents("home/.snapshots/s/alice/").into_keys()),
+        ["", "own"]
+    );
     let list_directory = |machine: &Machine, prefix: &str| {
-        let request = ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: None, limit: 9 };
+        let request =
+            ListLevel { start: InodeId::ROOT, prefix: prefix.into(), after: None, limit: 9 };
         query(machine.access().list_level(&request))
             .map(|page| Vec::from_iter(page.entries.iter().map(|entry| entry.text().to_string())))
     };
     assert_eq!(list_directory(&machine, "home/.snapshots/").unwrap(), ["home/.snapshots/s/"]);
-    assert_eq!(list_directory(&machine, "home/.snapshots/s/").unwrap(), ["home/.snapshots/s/alice/"]);
-    assert!(matches!(list_directory(&machine, "home/.snapshots/s/bob/"), Err(Refusal::AccessDenied { .. })));
+    assert_eq!(
+        list_directory(&machine, "home/.snapshots/s/").unwrap(),
+        ["home/.snapshots/s/alice/"]
+    );
+    assert!(matches!(
+        list_directory(&machine, "home/.snapshots/s/bob/"),
+        Err(Refusal::AccessDenied { .. })
+    ));
     for file_name in ["secret", "none"] {
-        let result = query(machine.access().find_entry(&by_name(&format!("home/.snapshots/s/bob/{file_name}"))));
+        let result = query(
+            machine.access().find_entry(&by_name(&format!("home/.snapshots/s/bob/{file_name}"))),
+        );
         assert!(matches!(result, Err(Refusal::AccessDenied { .. })));
     }
 
@@ -493,22 +583,42 @@ fn present_grants_on_the_directories_of_that_time_decide() {
         (machine.list_past(top), machine.list_past(bob)),
         (Ok(vec!["alice/".into()]), Err(Refusal::DirectoryGone))
     );
-    assert_eq!([bob, secret.revision()].map(|id| machine.open_past(id, None)), [Ok(None), Ok(None)]);
+    assert_eq!(
+        [bob, secret.revision()].map(|id| machine.open_past(id, None)),
+        [Ok(None), Ok(None)]
+    );
     assert_eq!(machine.open_past(bob, Some("secret")), Err(Refusal::DirectoryGone));
-    assert!(matches!(machine.open_past(top, Some("bob/secret")), Err(Refusal::AccessDenied { .. })));
-    let locate = LocateGroups { inode: secret.inode, blob: file.blob.unwrap(), first: GroupIndex(0), limit: 1 };
+    assert!(matches!(
+        machine.open_past(top, Some("bob/secret")),
+        Err(Refusal::AccessDenied { .. })
+    ));
+    let locate = LocateGroups {
+        inode: secret.inode,
+        blob: file.blob.unwrap(),
+        first: GroupIndex(0),
+        limit: 1,
+    };
     assert_eq!(query(machine.access().locate(&locate)), Err(Refusal::NotFound));
     assert_eq!(
-        query(machine.access().list_extents(&ListExtents { revision: secret.revision(), span: (0..9).into() })),
+        query(
+            machine
+                .access()
+                .list_extents(&ListExtents { revision: secret.revision(), span: (0..9).into() })
+        ),
         Err(Refusal::NotFound)
     );
-    assert_eq!(machine.send(copy_of(&secret, "home/alice/stolen", Expect::Any)), Err(Refusal::NotFound));
+    assert_eq!(
+        machine.send(copy_of(&secret, "home/alice/stolen", Expect::Any)),
+        Err(Refusal::NotFound)
+    );
 
     // Losing her grant also locks her out of the snapshot.
     machine.user = ADMIN;
     let directory = by_name("home/alice");
     let principal = user("alice");
-    machine.once(ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL }).unwrap();
+    machine
+        .once(ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL })
+        .unwrap();
     machine.user = "alice";
     assert!(machine.access().stat(&by_name("home/.snapshots/s/alice/own")).is_err());
 }
@@ -525,7 +635,11 @@ fn a_snapshotter_takes_few_snapshots_and_deletes_only_its_own() {
 
     machine.user = ADMIN;
     machine
-        .once(SetMembership { group: SNAPSHOTTERS.to_owned(), users: vec!["alice".to_owned()], is_member: true })
+        .once(SetMembership {
+            group: SNAPSHOTTERS.to_owned(),
+            users: vec!["alice".to_owned()],
+            is_member: true,
+        })
         .unwrap();
 
     machine.user = "alice";
@@ -540,7 +654,10 @@ fn a_snapshotter_takes_few_snapshots_and_deletes_only_its_own() {
     machine.user = ADMIN;
     machine.act("r", "0", SnapshotAction::Hold).unwrap();
     machine.user = "alice";
-    assert_eq!(["0", "1"].map(|name| machine.act("r", name, SnapshotAction::Delete)), [Err(Held.into()), Ok(())]);
+    assert_eq!(
+        ["0", "1"].map(|name| machine.act("r", name, SnapshotAction::Delete)),
+        [Err(Held.into()), Ok(())]
+    );
 }
 
 #[test]
@@ -548,11 +665,20 @@ fn a_snapshotter_cannot_keep_more_by_using_more_directories() {
     let mut machine = Machine::checked();
     machine.once(AddUser { name: "alice".to_owned(), home: None }).unwrap();
     machine
-        .once(SetMembership { group: SNAPSHOTTERS.to_owned(), users: vec!["alice".to_owned()], is_member: true })
+        .once(SetMembership {
+            group: SNAPSHOTTERS.to_owned(),
+            users: vec!["alice".to_owned()],
+            is_member: true,
+        })
         .unwrap();
     machine.make_directory(1, "home").unwrap();
     machine.grant("home", user("alice"), "all").unwrap();
-    machine.once(SetQuota { target: by_name("home"), change: Quota { bytes: Some(100), files: None }.into() }).unwrap();
+    machine
+        .once(SetQuota {
+            target: by_name("home"),
+            change: Quota { bytes: Some(100), files: None }.into(),
+        })
+        .unwrap();
 
     // Each round leaves 90 more bytes that only a snapshot keeps.
     let refusals = [1, 2, 3, 4, 5].map(|number| {
@@ -619,7 +745,8 @@ fn bad_requests_are_refused() {
 fn a_snapshot_costs_the_same_for_any_tree_and_temporary_files_leave_nothing() {
     let (mut machine, ..) = with_snapshot();
     let changes = |machine: &Machine| {
-        let request = machine.key(99).of(CreateSnapshot { directory: by_name("r"), name: "next".to_owned() });
+        let request =
+            machine.key(99).of(CreateSnapshot { directory: by_name("r"), name: "next".to_owned() });
         apply(&machine.state, &machine.entry(request)).unwrap().changes.len()
     };
 
@@ -655,8 +782,13 @@ fn a_difference_names_what_has_changed() {
         )
     };
     use DifferenceKind::{Added, Modified, Removed, Renamed};
-    let expected =
-        [("", Modified), ("e/", Renamed("d/".into())), ("e/a", Modified), ("gone", Removed), ("link", Added)];
+    let expected = [
+        ("", Modified),
+        ("e/", Renamed("d/".into())),
+        ("e/a", Modified),
+        ("gone", Removed),
+        ("link", Added),
+    ];
     assert_eq!(diff("t", None), expected.map(|(name, kind)| (name.to_owned(), kind)));
     assert_eq!(diff("s", Some("t")), [(String::new(), Modified), ("gone".to_owned(), Added)]);
 }
@@ -683,27 +815,38 @@ fn a_schedule_keeps_counts_and_is_not_hurried_by_a_clock() {
             machine.act("r", "2026-12-29_01.00.00", SnapshotAction::Hold).unwrap();
         }
     }
-    let kept_names = ["29_01", "30_00", "31_00", "31_01", "31_02", "31_03"].map(|time| format!("2026-12-{time}.00.00"));
+    let kept_names = ["29_01", "30_00", "31_00", "31_01", "31_02", "31_03"]
+        .map(|time| format!("2026-12-{time}.00.00"));
 
     // The wall clock jumps ahead by many days, while cluster time does not advance.
     for day in 100..200 {
         run_at(&mut machine, 24 * day);
     }
-    assert_eq!((machine.snapshot_names("r"), late_schedules(&machine.state).unwrap()), (kept_names.into(), 0));
+    assert_eq!(
+        (machine.snapshot_names("r"), late_schedules(&machine.state).unwrap()),
+        (kept_names.into(), 0)
+    );
 
     machine.wait(2 * HOUR_MS);
     assert_eq!(late_schedules(&machine.state).unwrap(), 1);
 
     run_at(&mut machine, 24 * 400);
-    assert_eq!((machine.snapshot_names("r").len(), late_schedules(&machine.state).unwrap()), (5, 0));
+    assert_eq!(
+        (machine.snapshot_names("r").len(), late_schedules(&machine.state).unwrap()),
+        (5, 0)
+    );
 }
 
 #[test]
 fn schedules_and_roots_have_limits() {
     let mut machine = Machine::with_nodes(3);
     machine.make_directory(1, "d").unwrap();
-    let schedule =
-        SnapshotSchedule { hourly: crate::limit::SCHEDULED_SNAPSHOTS_MAX as u16, daily: 1, weekly: 0, monthly: 0 };
+    let schedule = SnapshotSchedule {
+        hourly: crate::limit::SCHEDULED_SNAPSHOTS_MAX as u16,
+        daily: 1,
+        weekly: 0,
+        monthly: 0,
+    };
     let result = machine.once(SetSnapshotSchedule { directory: by_name("d"), schedule });
     assert_eq!(result, Err(SnapshotRefusal::ScheduleTooLong.into()));
 

@@ -9,7 +9,10 @@ fn inside(start: InodeId, text: &str) -> FilePath {
 
 /// Lists the names directly inside the directory `start`.
 fn names_in(machine: &Machine, start: InodeId) -> Result<Vec<String>, Refusal> {
-    let page = query(list_level(&machine.state, &ListLevel { start, prefix: "".into(), after: None, limit: 9 }))?;
+    let page = query(list_level(
+        &machine.state,
+        &ListLevel { start, prefix: "".into(), after: None, limit: 9 },
+    ))?;
     Ok(page.entries.iter().map(|entry| entry.text().to_string()).collect())
 }
 
@@ -24,16 +27,27 @@ fn a_path_follows_its_directory_when_that_is_moved() {
     machine.rename(2, "new", "cur").unwrap();
     assert_eq!(names_in(&machine, start).unwrap(), ["old"]);
 
-    let mut delete = |text| machine.once(DeleteFile { path: inside(start, text), expected: None }).map(drop);
+    let mut delete =
+        |text| machine.once(DeleteFile { path: inside(start, text), expected: None }).map(drop);
     assert_eq!(["precious", "old"].map(&mut delete), [Err(Refusal::NotFound), Ok(())]);
-    assert_eq!(machine.send(whole_at(inside(start, "a"), Expect::Absent, 1)).unwrap().name, name("a"));
+    assert_eq!(
+        machine.send(whole_at(inside(start, "a"), Expect::Absent, 1)).unwrap().name,
+        name("a")
+    );
     assert_eq!(machine.names(), ["cur/precious", "trash/", "trash/a"]);
     assert_eq!(machine.trash(), ["trash/old deleted"]);
 
     machine
-        .create(CreateBlob { target: UploadTarget::Create(inside(start, "b")), ..create_request(1, "b") }, &[1, 2])
+        .create(
+            CreateBlob {
+                target: UploadTarget::Create(inside(start, "b")),
+                ..create_request(1, "b")
+            },
+            &[1, 2],
+        )
         .unwrap();
-    let uploads = machine.access().list_uploads(&ListUploads { prefix: "".into(), after: None, limit: 9 });
+    let uploads =
+        machine.access().list_uploads(&ListUploads { prefix: "".into(), after: None, limit: 9 });
     assert_eq!(uploads.unwrap().uploads[0].name, name("trash/b"));
 }
 
@@ -56,29 +70,46 @@ fn every_request_in_a_directory_that_is_gone_is_refused() {
             let path = || FilePath { start, name: name("a"), parents };
             let target = FileTarget::Path(path());
             let change = AttributeChange::default();
-            let upload = CreateBlob { target: UploadTarget::Replace(path()), ..create_request(1, "a") };
+            let upload =
+                CreateBlob { target: UploadTarget::Replace(path()), ..create_request(1, "a") };
             let refusals = [
                 machine.once(whole_at(path(), Expect::Any, 0)).err(),
                 machine.create(upload, &[1, 2, 3]).err(),
-                machine.once(MakeDirectory { path: path(), attributes: START.into(), is_exclusive: false }).err(),
-                machine.once(RemoveDirectory { path: path(), when_empty: false, expected: None }).err(),
+                machine
+                    .once(MakeDirectory {
+                        path: path(),
+                        attributes: START.into(),
+                        is_exclusive: false,
+                    })
+                    .err(),
+                machine
+                    .once(RemoveDirectory { path: path(), when_empty: false, expected: None })
+                    .err(),
                 machine.once(DeleteFile { path: path(), expected: None }).err(),
                 machine.once(MakeLink { inode: file, path: path(), replaces: true }).err(),
                 machine.once(MoveName { to: path(), ..move_of("file", "b") }).err(),
                 machine.once(MoveName { from: path(), ..move_of("file", "b") }).err(),
-                machine.once(SetAttributes { target: target.clone(), change, extended: None }).err(),
+                machine
+                    .once(SetAttributes { target: target.clone(), change, extended: None })
+                    .err(),
                 machine.once(SetReplication { target: target.clone(), copies: None }).err(),
                 machine.find(&target).err(),
                 names_in(&machine, start).err(),
             ];
-            assert!(refusals.iter().all(|refusal| *refusal == Some(Refusal::DirectoryGone)), "{start}: {refusals:?}");
+            assert!(
+                refusals.iter().all(|refusal| *refusal == Some(Refusal::DirectoryGone)),
+                "{start}: {refusals:?}"
+            );
 
             let files = vec![DeleteFile { path: path(), expected: None }];
             assert_eq!(machine.once(DeleteFiles { files }), Ok(vec![false]));
         }
     }
 
-    assert_eq!([removed, pruned].map(|id| machine.find(&FileTarget::Inode(id))), [Ok(None), Ok(None)]);
+    assert_eq!(
+        [removed, pruned].map(|id| machine.find(&FileTarget::Inode(id))),
+        [Ok(None), Ok(None)]
+    );
 }
 
 #[test]
@@ -107,7 +138,10 @@ fn a_path_with_existing_parents_creates_none_and_keeps_its_directory() {
 fn a_directory_cannot_move_below_itself_from_another_start() {
     let mut machine = Machine::checked();
     let inner = machine.make_directory(1, "a/b/c").unwrap().inode;
-    assert_eq!(machine.once(MoveName { to: inside(inner, "x"), ..move_of("a", "x") }), Err(Refusal::MoveIntoItself));
+    assert_eq!(
+        machine.once(MoveName { to: inside(inner, "x"), ..move_of("a", "x") }),
+        Err(Refusal::MoveIntoItself)
+    );
 }
 
 #[test]
@@ -115,10 +149,15 @@ fn the_length_of_a_name_counts_from_the_root() {
     let mut machine = Machine::checked();
     let deep_path = vec!["x".repeat(250); NAME_BYTES_MAX / 251].join("/");
     let start = machine.make_directory(1, &deep_path).unwrap().inode;
-    let mut create = |bytes| machine.once(whole_at(inside(start, &"y".repeat(bytes)), Expect::Absent, 0)).map(drop);
+    let mut create = |bytes| {
+        machine.once(whole_at(inside(start, &"y".repeat(bytes)), Expect::Absent, 0)).map(drop)
+    };
 
     let remaining_bytes = NAME_BYTES_MAX - deep_path.len() - 1;
-    assert_eq!([create(remaining_bytes + 1), create(remaining_bytes)], [Err(Refusal::NameTooLong), Ok(())]);
+    assert_eq!(
+        [create(remaining_bytes + 1), create(remaining_bytes)],
+        [Err(Refusal::NameTooLong), Ok(())]
+    );
 }
 
 #[test]
@@ -129,5 +168,8 @@ fn the_depth_of_a_name_counts_from_the_root() {
         machine.once(whole_at(inside(start, "f"), Expect::Absent, 0)).map(drop)
     };
 
-    assert_eq!([create_below(1, DEPTH_MAX - 1), create_below(2, DEPTH_MAX)], [Ok(()), Err(Refusal::TooDeep)]);
+    assert_eq!(
+        [create_below(1, DEPTH_MAX - 1), create_below(2, DEPTH_MAX)],
+        [Ok(()), Err(Refusal::TooDeep)]
+    );
 }

@@ -18,15 +18,19 @@ struct TypeUse {
 
 /// Returns the words that begin with a capital letter.
 fn type_names(code: &str) -> impl Iterator<Item = &str> {
-    code.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| word.starts_with(char::is_uppercase))
+    code.split(|c: char| !c.is_alphanumeric() && c != '_')
+        .filter(|word| word.starts_with(char::is_uppercase))
 }
 
 /// Returns the types that `code` mentions. `source` is the whole file, which supplies the imports.
 fn type_uses(source: &str, code: &str) -> Vec<TypeUse> {
-    let imports = source.split("\nuse crate::wire").skip(1).map(|rest| rest.split(';').next().unwrap());
+    let imports =
+        source.split("\nuse crate::wire").skip(1).map(|rest| rest.split(';').next().unwrap());
     let wire_types: Vec<&str> = imports.flat_map(type_names).collect();
     let is_from_wire = |name: &str| wire_types.contains(&name) || code.contains("wire::");
-    type_names(code).map(|name| TypeUse { name: name.to_owned(), is_from_wire: is_from_wire(name) }).collect()
+    type_names(code)
+        .map(|name| TypeUse { name: name.to_owned(), is_from_wire: is_from_wire(name) })
+        .collect()
 }
 
 /// Returns the name and the field types of each top-level type in a file formatted by rustfmt.
@@ -45,7 +49,12 @@ fn declarations(source: &str) -> Vec<(&str, Vec<TypeUse>)> {
         if line.ends_with('{') {
             for line in lines.by_ref().take_while(|line| *line != "}") {
                 // Strip the comment, and the leading name of the field or variant.
-                let code = line.split("//").next().unwrap().trim().trim_start_matches(char::is_alphanumeric);
+                let code = line
+                    .split("//")
+                    .next()
+                    .unwrap()
+                    .trim()
+                    .trim_start_matches(char::is_alphanumeric);
                 field_types.extend(type_uses(source, code));
             }
         }
@@ -61,7 +70,8 @@ fn with_parts(mut pending: Vec<TypeUse>) -> BTreeSet<TypeUse> {
     let mut wire_types = BTreeSet::new();
     let mut parts_by_type = BTreeMap::<String, Vec<TypeUse>>::new();
     for file in sources(&root) {
-        let source = fs::read_to_string(&file).unwrap();
+        // Join the type aliases that rustfmt has broken after the equals sign.
+        let source = fs::read_to_string(&file).unwrap().replace(" =\n", " =");
         for (name, parts) in declarations(&source) {
             if file.with_extension("").starts_with(root.join("wire")) {
                 wire_types.insert(name.to_owned());
@@ -83,7 +93,8 @@ fn with_parts(mut pending: Vec<TypeUse>) -> BTreeSet<TypeUse> {
     reachable_types
 }
 
-/// Returns the top-level stored types: the log entry, commands, kept results, and table keys and records.
+/// Returns the top-level stored types: the log entry, commands, kept results, and table keys and
+/// records.
 fn stored_types() -> Vec<TypeUse> {
     let mut stored_types = type_uses("", "Entry");
 
@@ -107,8 +118,12 @@ fn stored_types() -> Vec<TypeUse> {
 fn nothing_that_is_logged_or_stored_contains_a_type_of_the_protocol() {
     let types = with_parts(stored_types());
     // Make sure that the search reaches deeply nested types.
-    for nested_type in ["OperationId", "CommitMode", "OrderOutcome", "DirectoryInfo", "ShortChunk"] {
-        assert!(types.iter().any(|type_use| type_use.name == nested_type), "{nested_type} was not found");
+    for nested_type in ["OperationId", "CommitMode", "OrderOutcome", "DirectoryInfo", "ShortChunk"]
+    {
+        assert!(
+            types.iter().any(|type_use| type_use.name == nested_type),
+            "{nested_type} was not found"
+        );
     }
 
     let wire_types: Vec<_> = types.iter().filter(|type_use| type_use.is_from_wire).collect();
@@ -117,11 +132,15 @@ fn nothing_that_is_logged_or_stored_contains_a_type_of_the_protocol() {
 
 #[test]
 fn types_of_the_protocol_are_found_in_every_form() {
-    let source = "\nuse crate::wire::metadata::{Commit};\npub enum A {\n    /// Extent\n    Order(Commit),\n    \
-                  B { b: crate::wire::NewInode },\n    C(FileInfo),\n}\npub struct D(Vec<StatFile>);\n";
+    let source = "\nuse crate::wire::metadata::{Commit};\npub enum A {\n    /// Extent\n    \
+                  Order(Commit),\n    B { b: crate::wire::NewInode },\n    C(FileInfo),\n}\npub \
+                  struct D(Vec<StatFile>);\n";
 
     let types = with_parts(declarations(source).into_iter().flat_map(|(_, parts)| parts).collect());
-    let from_wire: Vec<&str> =
-        types.iter().filter(|type_use| type_use.is_from_wire).map(|type_use| type_use.name.as_str()).collect();
+    let from_wire: Vec<&str> = types
+        .iter()
+        .filter(|type_use| type_use.is_from_wire)
+        .map(|type_use| type_use.name.as_str())
+        .collect();
     assert_eq!(from_wire, ["Commit", "NewInode", "StatFile"]);
 }

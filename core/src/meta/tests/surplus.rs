@@ -3,8 +3,8 @@
 use super::receipts::{copy, holders, made, record, verified};
 use super::*;
 use crate::wire::membership::{
-    CheckInventory, CheckedInventory, CopyOrder, CopyReason, DroppedCopies, InventoryRecord, LateReport, OrderMark,
-    Receipt,
+    CheckInventory, CheckedInventory, CopyOrder, CopyReason, DroppedCopies, InventoryRecord,
+    LateReport, OrderMark, Receipt,
 };
 
 /// Returns the inventory record of a chunk that was written in the first epoch.
@@ -13,20 +13,31 @@ fn record_of(blob: BlobNumber, index: u32) -> InventoryRecord {
 }
 
 /// Checks a node's complete inventory, while only the nodes in `alive` are alive.
-fn inventory(machine: &Machine, node: u64, alive: &[u64], records: Vec<InventoryRecord>) -> CheckedInventory {
+fn inventory(
+    machine: &Machine,
+    node: u64,
+    alive: &[u64],
+    records: Vec<InventoryRecord>,
+) -> CheckedInventory {
     let alive = ids(alive).into_iter().collect();
     let request = CheckInventory { after: None, records, is_last: true };
     check_inventory(&machine.state, NodeId(node), OtherCopies::on(&alive), &request).unwrap()
 }
 
 /// Asks for permission to delete a node's replicas, while only the nodes in `alive` are alive.
-fn drop_copies(machine: &mut Machine, node: u64, alive: &[u64], records: Vec<InventoryRecord>) -> DroppedCopies {
+fn drop_copies(
+    machine: &mut Machine,
+    node: u64,
+    alive: &[u64],
+    records: Vec<InventoryRecord>,
+) -> DroppedCopies {
     let incarnation = super::node(&machine.state, NodeId(node)).unwrap().unwrap().incarnation;
     let alive = ids(alive).into_iter().collect();
     machine.apply(UncountCopies { node: NodeId(node), incarnation, records, alive }).unwrap()
 }
 
-/// Returns a cluster whose only chunk has replicas on all four nodes. Only node 2's replica is unverified.
+/// Returns a cluster whose only chunk has replicas on all four nodes. Only node 2's replica is
+/// unverified.
 fn with_surplus() -> (Machine, BlobNumber) {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
@@ -41,14 +52,23 @@ fn a_copy_can_be_deleted_only_if_enough_others_are_verified_on_live_nodes() {
     let (mut machine, blob) = with_surplus();
     let chunk = vec![record_of(blob, 0)];
 
-    for (node, alive, is_surplus) in [(2, &[1, 3, 4][..], true), (2, &[1, 2, 3], false), (4, &[1, 2, 3], false)] {
+    for (node, alive, is_surplus) in
+        [(2, &[1, 3, 4][..], true), (2, &[1, 2, 3], false), (4, &[1, 2, 3], false)]
+    {
         let positions = if is_surplus { vec![0] } else { vec![] };
-        assert_eq!(inventory(&machine, node, alive, chunk.clone()).surplus, positions, "node {node}, alive: {alive:?}");
+        assert_eq!(
+            inventory(&machine, node, alive, chunk.clone()).surplus,
+            positions,
+            "node {node}, alive: {alive:?}"
+        );
         let mut fork = machine.clone();
         assert_eq!(drop_copies(&mut fork, node, alive, chunk.clone()).dropped, positions);
     }
 
-    assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], chunk.clone()), DroppedCopies { dropped: vec![0], drops: 1 });
+    assert_eq!(
+        drop_copies(&mut machine, 2, &[1, 3, 4], chunk.clone()),
+        DroppedCopies { dropped: vec![0], drops: 1 }
+    );
     assert_eq!(holders(&machine, blob), [(1, 1, 1), (3, 1, 1), (4, 1, 1)]);
 
     // The remaining three replicas are all needed.
@@ -56,8 +76,10 @@ fn a_copy_can_be_deleted_only_if_enough_others_are_verified_on_live_nodes() {
         assert_eq!(drop_copies(&mut machine, node, &[1, 2, 3, 4], chunk.clone()).dropped, [0; 0]);
     }
 
-    let unknown_records = [(blob, 1, 1), (blob, 0, 2), (BlobNumber(blob.0 + 1), 0, 1)]
-        .map(|(blob, index, epoch)| InventoryRecord { chunk: chunk_id(blob, ChunkIndex(index)), epoch: Epoch(epoch) });
+    let unknown_records =
+        [(blob, 1, 1), (blob, 0, 2), (BlobNumber(blob.0 + 1), 0, 1)].map(|(blob, index, epoch)| {
+            InventoryRecord { chunk: chunk_id(blob, ChunkIndex(index)), epoch: Epoch(epoch) }
+        });
     assert_eq!(drop_copies(&mut machine, 2, &[1, 3, 4], unknown_records.to_vec()).dropped, [0; 0]);
 }
 
@@ -101,7 +123,13 @@ fn a_deleted_copy_is_not_counted_again_by_late_messages() {
         checksum: checksum(0, 0),
         holders: ids(&[1, 2, 3]),
     };
-    machine.apply(RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports: vec![report] }).unwrap();
+    machine
+        .apply(RecordCopies {
+            reporter: NodeId(1),
+            incarnation: Incarnation(1),
+            reports: vec![report],
+        })
+        .unwrap();
     let old_receipt = made(blob, 0, 2, 1, None);
     record(&mut machine, 1, vec![old_receipt.clone()]);
     record(&mut machine, 2, vec![verified(blob, 0)]);
@@ -135,7 +163,10 @@ fn a_chunk_of_an_open_upload_has_no_surplus_copies() {
 fn a_copy_that_does_not_count_is_read_back_and_counts_then() {
     let mut machine = Machine::with_nodes(4);
     let blob = machine.upload_blob("a", 1);
-    assert_eq!(inventory(&machine, 1, &[1, 2, 3], vec![record_of(blob, 0)]), CheckedInventory::default());
+    assert_eq!(
+        inventory(&machine, 1, &[1, 2, 3], vec![record_of(blob, 0)]),
+        CheckedInventory::default()
+    );
 
     let verdict = inventory(&machine, 3, &[1, 2, 3], vec![record_of(blob, 0)]);
     assert_eq!(verdict, CheckedInventory { unverified: vec![0], ..CheckedInventory::default() });
@@ -148,33 +179,55 @@ fn a_copy_that_does_not_count_is_read_back_and_counts_then() {
 
     record(&mut machine, 3, vec![receipt]);
     assert_eq!(counters(&machine.state).unwrap().copies_made, 0, "nothing was copied");
-    assert_eq!(receipts(&machine.state, None, 9).unwrap().len(), 1, "the second receipt changes nothing");
+    assert_eq!(
+        receipts(&machine.state, None, 9).unwrap().len(),
+        1,
+        "the second receipt changes nothing"
+    );
 }
 
 #[test]
 fn an_inventory_leaves_the_choice_among_counted_copies_to_the_leader() {
     let (machine, blob) = with_surplus();
-    assert_eq!(inventory(&machine, 2, &[1, 2, 3, 4], vec![record_of(blob, 0)]), CheckedInventory::default());
+    assert_eq!(
+        inventory(&machine, 2, &[1, 2, 3, 4], vec![record_of(blob, 0)]),
+        CheckedInventory::default()
+    );
 }
 
 #[test]
 fn copies_that_are_not_on_the_disk_are_found() {
     let mut machine = Machine::with_nodes(3);
     let blobs = ["a", "b", "c"].map(|name| machine.upload_blob(name, 3));
-    let all_records: Vec<_> = blobs.iter().flat_map(|blob| (0..3).map(|index| record_of(*blob, index))).collect();
+    let all_records: Vec<_> =
+        blobs.iter().flat_map(|blob| (0..3).map(|index| record_of(*blob, index))).collect();
 
     // The arguments and the result name chunks by their positions in `all_records`.
-    let missing = |node: u64, after: Option<usize>, on_disk: &[usize], is_last: bool| -> Vec<usize> {
+    let missing = |node: u64,
+                   after: Option<usize>,
+                   on_disk: &[usize],
+                   is_last: bool|
+     -> Vec<usize> {
         let records = on_disk.iter().map(|position| all_records[*position]).collect();
-        let request = CheckInventory { after: after.map(|position| all_records[position]), records, is_last };
-        let verdict =
-            check_inventory(&machine.state, NodeId(node), OtherCopies::on(&BTreeSet::new()), &request).unwrap();
+        let request =
+            CheckInventory { after: after.map(|position| all_records[position]), records, is_last };
+        let verdict = check_inventory(
+            &machine.state,
+            NodeId(node),
+            OtherCopies::on(&BTreeSet::new()),
+            &request,
+        )
+        .unwrap();
         verdict.missing.iter().map(|record| all_records.binary_search(record).unwrap()).collect()
     };
 
     assert_eq!(missing(1, None, &[0, 1, 2, 3, 4, 5, 6, 7, 8], true), [0; 0]);
     assert_eq!(missing(1, None, &[0, 2, 3, 5, 6, 7], true), [1, 4, 8]);
-    assert_eq!(missing(1, None, &[0, 2, 3, 5], false), [1, 4], "the node has not listed the others yet");
+    assert_eq!(
+        missing(1, None, &[0, 2, 3, 5], false),
+        [1, 4],
+        "the node has not listed the others yet"
+    );
     assert_eq!(missing(1, Some(3), &[5, 7], true), [4, 6, 8]);
     assert_eq!(missing(1, Some(8), &[], true), [0; 0]);
     assert_eq!(missing(1, None, &[], true), [0, 1, 2, 3, 4, 5, 6, 7, 8]);
@@ -183,7 +236,9 @@ fn copies_that_are_not_on_the_disk_are_found() {
     // Node 1 returns with a new store.
     machine.register(1, 60, 777).unwrap();
     let request = CheckInventory { after: None, records: vec![], is_last: true };
-    let verdict = check_inventory(&machine.state, NodeId(1), OtherCopies::on(&BTreeSet::new()), &request).unwrap();
+    let verdict =
+        check_inventory(&machine.state, NodeId(1), OtherCopies::on(&BTreeSet::new()), &request)
+            .unwrap();
     assert_eq!(verdict.missing, [], "copies in another data directory do not count anyway");
 }
 
@@ -208,7 +263,9 @@ fn bytes_that_are_being_appended_get_the_new_number_of_copies() {
     let tail = machine.create(append_request(99, "a"), &[1, 2, 3]).unwrap().blob;
 
     set_copies(&mut machine, 4);
-    machine.commit(finished(tail, 99, 1, vec![report(0, 1, vec![chunk(0, 1, 0, &[1, 2, 3])])])).unwrap();
+    machine
+        .commit(finished(tail, 99, 1, vec![report(0, 1, vec![chunk(0, 1, 0, &[1, 2, 3])])]))
+        .unwrap();
 
     let group = [(tail, GroupIndex(0))];
     assert_eq!(group_facts(&machine.state, &group).unwrap()[0].replication, 4);

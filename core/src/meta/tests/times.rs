@@ -12,7 +12,9 @@ fn the_ctime_rises_with_every_change_whatever_the_clock_of_the_client() {
         |machine, _| drop(machine.send(append("a", 1)).unwrap()),
         |machine, file| drop(machine.send(Commit { size: 1, ..write(file, 0..0) }).unwrap()),
         |machine, _| drop(machine.set_attributes("a", AttributeChange::default())),
-        |machine, _| assert!(machine.once(SetReplication { target: by_name("a"), copies: Some(2) }).is_ok()),
+        |machine, _| {
+            assert!(machine.once(SetReplication { target: by_name("a"), copies: Some(2) }).is_ok())
+        },
         |machine, file| drop(machine.link(file.inode, "b").unwrap()),
         |machine, _| drop(machine.once(move_of("b", "c")).unwrap()),
         |machine, _| drop(machine.remove("c")),
@@ -30,7 +32,8 @@ fn the_ctime_rises_with_every_change_whatever_the_clock_of_the_client() {
             machine.now = if is_behind { 0 } else { machine.now + 1 };
             change(&mut machine, &file);
 
-            let expected = if is_behind { FileTime(file.changed.0 + 1) } else { file_time(machine.now) };
+            let expected =
+                if is_behind { FileTime(file.changed.0 + 1) } else { file_time(machine.now) };
             file = machine.by_id(file.inode).unwrap();
             assert_eq!((file.changed, file.attributes.modified), (expected, START.into()));
         }
@@ -72,7 +75,10 @@ fn a_directory_gets_the_time_at_which_its_entries_change() {
 
     machine.now = 0;
     machine.remove("outer/d/b");
-    assert!(machine.directory("outer/d").attributes.modified > before.attributes.modified, "with a slow clock too");
+    assert!(
+        machine.directory("outer/d").attributes.modified > before.attributes.modified,
+        "with a slow clock too"
+    );
 }
 
 #[test]
@@ -88,7 +94,9 @@ fn the_times_that_a_client_sets_are_stored() {
     let file = machine.send(Commit { attributes, ..write(&file, 0..1) }).unwrap();
 
     let directory = machine.directory("d");
-    for (stored_attributes, changed) in [(file.attributes, file.changed), (directory.attributes, directory.changed)] {
+    for (stored_attributes, changed) in
+        [(file.attributes, file.changed), (directory.attributes, directory.changed)]
+    {
         assert_eq!(
             (Some(stored_attributes.modified), stored_attributes.accessed, changed),
             (modified, accessed, file_time(9))

@@ -27,12 +27,23 @@ fn a_deleted_file_can_be_restored_for_a_while_with_its_identity() {
     let left_ms = delete_grace_ms() - 400;
     assert_eq!(
         page.files,
-        [DeletedFile { written_ms: Some(1400).into(), entry, operation, number: 0, reason, removed_ms: 400, left_ms }]
+        [DeletedFile {
+            written_ms: Some(1400).into(),
+            entry,
+            operation,
+            number: 0,
+            reason,
+            removed_ms: 400,
+            left_ms
+        }]
     );
 
     let restored = FileInfo { changed: file_time(1_400), ..file.clone() };
     assert_eq!(machine.link(file.inode, "a/b"), Ok(ListEntry::File(restored)));
-    assert_eq!((inodes(&machine, "", 9), machine.totals()), (vec![other.inode], [1, file.size, 0, 3]));
+    assert_eq!(
+        (inodes(&machine, "", 9), machine.totals()),
+        (vec![other.inode], [1, file.size, 0, 3])
+    );
 
     machine.remove("a/b");
     machine.wait(delete_grace_ms() - 400);
@@ -80,13 +91,16 @@ fn each_removal_records_its_operation() {
     machine.send(rewrite(&database, 1)).unwrap();
 
     machine.operation = OperationId(3);
-    let files = ["p/config", "p/db"].map(|text| DeleteFile { path: path(text), expected: None }).to_vec();
+    let files =
+        ["p/config", "p/db"].map(|text| DeleteFile { path: path(text), expected: None }).to_vec();
     machine.once(DeleteFiles { files }).unwrap();
     machine.remove_directory(2, "p", false).unwrap();
 
     let mut items = machine.deleted("p/", 2);
     items.sort_by_key(|item| item.number);
-    let texts = items.iter().map(|item| format!("{} {} {}", item.operation, item.entry.text(), item.reason));
+    let texts = items
+        .iter()
+        .map(|item| format!("{} {} {}", item.operation, item.entry.text(), item.reason));
     let expected = [
         "1 p/journal deleted",
         "2 p/config replaced",
@@ -105,13 +119,23 @@ fn an_overwritten_version_is_listed_and_a_copy_restores_it() {
     let bytes = machine.origins(&old);
     let empty = machine.send(rewrite(&old, 0)).unwrap();
     let new = machine.send(rewrite(&empty, 7)).unwrap();
-    assert_eq!((new.inode, machine.trash()), (old.inode, vec!["a overwritten".to_owned()]), "not the empty one");
+    assert_eq!(
+        (new.inode, machine.trash()),
+        (old.inode, vec!["a overwritten".to_owned()]),
+        "not the empty one"
+    );
 
     machine.wait(delete_grace_ms() - 1);
     machine.reclaim_all();
     let trashed_version = machine.deleted_files().remove(0);
-    assert_eq!((trashed_version.revision(), trashed_version.size, trashed_version.links), (old.revision(), 100, 0));
-    assert_eq!(query(stat(&machine.state, &FileTarget::Revision(old.revision()))), Ok(trashed_version.clone()));
+    assert_eq!(
+        (trashed_version.revision(), trashed_version.size, trashed_version.links),
+        (old.revision(), 100, 0)
+    );
+    assert_eq!(
+        query(stat(&machine.state, &FileTarget::Revision(old.revision()))),
+        Ok(trashed_version.clone())
+    );
 
     let restored_file = machine.send(copy_of(&trashed_version, "b", Expect::Absent)).unwrap();
     machine.wait(1);
@@ -148,7 +172,9 @@ fn a_removed_directory_comes_back_with_its_identity_and_attributes() {
     let mut machine = Machine::checked();
     let file = machine.upload("p/d/a", 1).inode;
     let mode = Some(FileMode::from(0o1700));
-    let directory = machine.set_attributes("p/d", AttributeChange { mode, ..AttributeChange::default() }).inode();
+    let directory = machine
+        .set_attributes("p/d", AttributeChange { mode, ..AttributeChange::default() })
+        .inode();
 
     machine.remove_directory(1, "p/d", true).unwrap();
     machine.remove("p/d/a");
@@ -166,8 +192,11 @@ fn a_removed_directory_comes_back_with_its_identity_and_attributes() {
     machine.upload("taken", 0);
     let replace = MakeLink { inode: directory, path: path("taken"), replaces: true };
     assert_eq!(machine.once(replace), Err(Refusal::NameExists));
-    let link_into_itself =
-        MakeLink { inode: directory, path: FilePath::in_directory(directory, name("d")), replaces: false };
+    let link_into_itself = MakeLink {
+        inode: directory,
+        path: FilePath::in_directory(directory, name("d")),
+        replaces: false,
+    };
     assert_eq!(machine.once(link_into_itself), Err(Refusal::DirectoryGone));
 
     machine.link(directory, "p/d").unwrap();

@@ -61,7 +61,10 @@ fn at_three_quotas_uploads_wait_until_the_space_is_freed() {
     machine.reclaim_all();
 
     assert_eq!(machine.create(create_request(3, "q/d"), &[1, 2]), Err(Refusal::TrashFull));
-    assert_eq!(machine.allocate(allocate_request(open_upload, 1, 1, 1), &[1, 2]), Err(Refusal::TrashFull));
+    assert_eq!(
+        machine.allocate(allocate_request(open_upload, 1, 1, 1), &[1, 2]),
+        Err(Refusal::TrashFull)
+    );
     machine.open(4, "elsewhere");
 
     machine.wait(PURGE_DELAY_MS);
@@ -74,7 +77,9 @@ fn a_deleted_file_that_a_session_holds_is_charged() {
     let mut machine = Machine::with_quota(bytes(100));
     let session = machine.once(OpenSession { label: String::new() }).unwrap();
     let file = discard(&mut machine, "q/a", 70);
-    machine.apply(SetClaim { session, inode: file.inode, number: 1, locks: Some(Vec::new()) }).unwrap();
+    machine
+        .apply(SetClaim { session, inode: file.inode, number: 1, locks: Some(Vec::new()) })
+        .unwrap();
     machine.store("q/b", 70).unwrap();
 
     machine.wait(delete_grace_ms());
@@ -109,7 +114,8 @@ fn holding_replaced_files_does_not_store_more_and_more() {
 #[test]
 fn files_without_names_cannot_fill_the_trash() {
     let mut machine = Machine::with_quota(bytes(100));
-    let commit = Commit::whole(CommitTarget::Nameless(machine.inode("q"), new_inode()), Expect::Any, 100);
+    let commit =
+        Commit::whole(CommitTarget::Nameless(machine.inode("q"), new_inode()), Expect::Any, 100);
     let results = Vec::from_iter((0..4).map(|_| machine.send(commit.clone()).map(drop)));
     assert_eq!(results, [Ok(()), Ok(()), Ok(()), Err(Refusal::TrashFull)]);
 }

@@ -6,13 +6,20 @@ use crate::format::{Added, FormatLevel, LevelRange};
 use crate::id::NodeName;
 use crate::meta::cluster::request;
 use crate::meta::state::{CLUSTER, USERS};
-use crate::model::{AddUser, ChangeSettings, NodeMode, RaiseLevel, SetBucketLimit, SetNodeMode, SetNote};
+use crate::model::{
+    AddUser, ChangeSettings, NodeMode, RaiseLevel, SetBucketLimit, SetNodeMode, SetNote,
+};
 use crate::settings::{SettingChange, SettingKey};
 
 const RAISE: RaiseLevel = RaiseLevel { level: FormatLevel::TRIAL };
 
 /// Restarts a storage node with a build that supports these format levels.
-fn restart(machine: &mut Machine, node: u64, boot: u128, levels: LevelRange) -> Result<Incarnation, Refusal> {
+fn restart(
+    machine: &mut Machine,
+    node: u64,
+    boot: u128,
+    levels: LevelRange,
+) -> Result<Incarnation, Refusal> {
     let address = SocketAddr::from(([10, 0, 0, 1], 7000));
     let build = Build { levels, ..Build::default() };
     let boot = BootId(boot);
@@ -34,7 +41,10 @@ fn the_level_rises_only_when_every_node_that_is_not_removed_supports_it() {
         assert_eq!(machine.once(RAISE), unsupported_by(node));
         restart(&mut machine, node, 10, LevelRange::WITH_TRIAL).unwrap();
     }
-    assert_eq!((machine.once(RAISE), format_level(&machine.state).unwrap()), (unsupported_by(4), FormatLevel::NEWEST));
+    assert_eq!(
+        (machine.once(RAISE), format_level(&machine.state).unwrap()),
+        (unsupported_by(4), FormatLevel::NEWEST)
+    );
 
     machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Removed }).unwrap();
     assert_eq!([machine.once(RAISE), machine.once(RAISE)], [Ok(true), Ok(false)]);
@@ -49,11 +59,14 @@ fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
     let mut machine = Machine::with_nodes(0);
     let user = || "alice".to_owned();
     let row = |machine: &Machine| machine.state.pairs[&USERS.encode(&user())].clone();
-    let settings = |machine: &Machine| Vec::from(CLUSTER.referred(&machine.state, ()).unwrap().settings).len();
+    let settings =
+        |machine: &Machine| Vec::from(CLUSTER.referred(&machine.state, ()).unwrap().settings).len();
     let settings_before = SettingKey::SessionLeaseMs as usize + 1;
     // The user's encoded record, with a limit of 7 buckets. The trial level appends the note.
     let row_at_level_2 = vec![3, 0, 7, 0, 0, 0, 0, 0, 0, 0];
-    let limit = ChangeSettings { changes: vec![SettingChange { key: SettingKey::TrialNoteMax, value: 50 }] };
+    let limit = ChangeSettings {
+        changes: vec![SettingChange { key: SettingKey::TrialNoteMax, value: 50 }],
+    };
     let too_low = Refusal::LevelTooLow { needed: FormatLevel::TRIAL, level: FormatLevel::NEWEST };
 
     machine.once(AddUser { name: user(), home: None }).unwrap();
@@ -66,7 +79,10 @@ fn nothing_of_a_level_is_written_before_the_cluster_has_it() {
     assert_eq!(row(&machine), row_at_level_2, "no record is converted");
     machine.once(limit).unwrap();
     assert_eq!(machine.once(SetNote { user: user(), note: 99 }), Ok(0));
-    assert_eq!((row(&machine), settings(&machine)), (vec![4, 0, 7, 0, 0, 0, 0, 0, 0, 0, 50], settings_before + 1));
+    assert_eq!(
+        (row(&machine), settings(&machine)),
+        (vec![4, 0, 7, 0, 0, 0, 0, 0, 0, 0, 50], settings_before + 1)
+    );
 }
 
 #[test]

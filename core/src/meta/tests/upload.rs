@@ -21,16 +21,21 @@ fn a_file_is_visible_only_once_it_is_committed() {
     assert_eq!(machine.rows_of(INODES.number()), 0);
     assert_eq!(machine.names(), [""; 0]);
 
-    let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2, 3]), chunk(1, 10, 0, &[2, 3])])];
+    let reports =
+        vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2, 3]), chunk(1, 10, 0, &[2, 3])])];
     let info = machine.commit(finished(blob, 7, u64::from(CHUNK) + 10, reports)).unwrap();
-    assert_eq!((info.name.to_string().as_str(), info.size, info.replication), ("a/b", u64::from(CHUNK) + 10, 3));
+    assert_eq!(
+        (info.name.to_string().as_str(), info.size, info.replication),
+        ("a/b", u64::from(CHUNK) + 10, 3)
+    );
     assert_eq!(machine.stat("a/b"), Ok(info.clone()));
     assert_eq!(machine.by_id(info.inode), Ok(info.clone()));
     assert_eq!(machine.names(), ["a/b"]);
 
     let groups = machine.locate(blob);
     assert_eq!(groups[0].chunks.len(), 2);
-    let held: Vec<_> = groups[0].holders.iter().map(|holder| (holder.node.0, holder.held.0)).collect();
+    let held: Vec<_> =
+        groups[0].holders.iter().map(|holder| (holder.node.0, holder.held.0)).collect();
     assert_eq!(held, [(1, 0b01), (2, 0b11), (3, 0b11)]);
     assert!(groups[0].holders.iter().all(|holder| holder.verified.is_empty()));
     assert_eq!(machine.totals(), [1, info.size, 0, 3]);
@@ -57,7 +62,10 @@ fn a_repeated_request_returns_the_first_result_and_changes_nothing() {
     assert_eq!(machine.state.pairs, before);
 
     assert_eq!(machine.allocate(request, &[1, 3]), Err(Refusal::UploadGone));
-    assert_eq!(machine.commit(finished(created.blob, 8, u64::from(CHUNK), vec![])), Err(Refusal::UploadGone));
+    assert_eq!(
+        machine.commit(finished(created.blob, 8, u64::from(CHUNK), vec![])),
+        Err(Refusal::UploadGone)
+    );
 }
 
 #[test]
@@ -67,15 +75,25 @@ fn the_leader_knows_which_requests_need_an_entry() {
     let needed = PlacementNeed::Needed { replication: 3, write_quorum: WriteQuorum::anywhere(2) };
     assert_eq!(query(creation_state(&machine.state, &request)), Ok(needed));
     let created = machine.create(request.clone(), &[1, 2, 3]).unwrap();
-    assert_eq!(query(creation_state(&machine.state, &request)), Ok(PlacementNeed::Done(created.clone())));
+    assert_eq!(
+        query(creation_state(&machine.state, &request)),
+        Ok(PlacementNeed::Done(created.clone()))
+    );
 
     let mut request = allocate_request(created.blob, 7, 0, 1);
     let first = created.first_group.unwrap();
-    assert_eq!(query(allocation_state(&machine.state, &request)), Ok(PlacementNeed::Done(first.clone())));
+    assert_eq!(
+        query(allocation_state(&machine.state, &request)),
+        Ok(PlacementNeed::Done(first.clone()))
+    );
 
     request.reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
     let needed = PlacementNeed::Needed { replication: 3, write_quorum: WriteQuorum::anywhere(2) };
-    assert_eq!(query(allocation_state(&machine.state, &request)), Ok(needed.clone()), "its reports are news");
+    assert_eq!(
+        query(allocation_state(&machine.state, &request)),
+        Ok(needed.clone()),
+        "its reports are news"
+    );
     machine.allocate(request.clone(), &[1, 2, 3]).unwrap();
     assert_eq!(query(allocation_state(&machine.state, &request)), Ok(PlacementNeed::Done(first)));
 
@@ -99,9 +117,17 @@ fn taken_and_impossible_names_are_refused_at_create_and_at_commit() {
 
     let refusals = [Refusal::NameExists, Refusal::NameConflict, Refusal::NameConflict];
     for (((text, nonce), blob), refusal) in uploads.into_iter().zip(blobs).zip(refusals) {
-        assert_eq!(machine.create(create_request(nonce + 10, text), &[1, 2, 3]), Err(refusal.clone()), "{text}");
+        assert_eq!(
+            machine.create(create_request(nonce + 10, text), &[1, 2, 3]),
+            Err(refusal.clone()),
+            "{text}"
+        );
         let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
-        assert_eq!(machine.commit(finished(blob, nonce, u64::from(CHUNK), reports)), Err(refusal), "{text}");
+        assert_eq!(
+            machine.commit(finished(blob, nonce, u64::from(CHUNK), reports)),
+            Err(refusal),
+            "{text}"
+        );
     }
     assert_eq!(machine.names(), ["a/b"]);
 }
@@ -111,18 +137,29 @@ fn more_copies_than_nodes_and_impossible_placements_are_refused() {
     let mut machine = Machine::with_nodes(3);
     let with_copies = |copies| CreateBlob { replication: Some(copies), ..create_request(1, "a") };
 
-    assert_eq!(machine.create(with_copies(4), &[1, 2, 3]), Err(Refusal::TooManyCopies { asked: 4, nodes: 3 }));
+    assert_eq!(
+        machine.create(with_copies(4), &[1, 2, 3]),
+        Err(Refusal::TooManyCopies { asked: 4, nodes: 3 })
+    );
     assert_eq!(machine.create(with_copies(0), &[1, 2, 3]), Err(Refusal::Malformed));
 
     let too_few = Err(Refusal::TooFewNodes { needed: 2, available: 1 });
     assert_eq!(machine.create(with_copies(3), &[1]), too_few);
     let no_nodes = Err(Refusal::TooFewNodes { needed: 2, available: 0 });
-    assert_eq!(machine.create(with_copies(3), &[]), no_nodes, "only an empty file needs no placement");
+    assert_eq!(
+        machine.create(with_copies(3), &[]),
+        no_nodes,
+        "only an empty file needs no placement"
+    );
 
     for nodes in [&[1, 1][..], &[1, 9], &[1, 2, 3, 3]] {
         assert_eq!(machine.create(with_copies(3), nodes), Err(Refusal::Malformed), "{nodes:?}");
     }
-    assert_eq!(machine.create(with_copies(2), &[1, 2, 3]), Err(Refusal::Malformed), "more nodes than copies");
+    assert_eq!(
+        machine.create(with_copies(2), &[1, 2, 3]),
+        Err(Refusal::Malformed),
+        "more nodes than copies"
+    );
     assert_eq!(machine.create(with_copies(1), &[3]).unwrap().replication, 1);
 }
 
@@ -145,7 +182,11 @@ fn an_empty_file_has_no_groups() {
     let info = machine.commit(finished(created.blob, 1, 0, vec![])).unwrap();
     assert_eq!((info.size, info.blob, info.extents), (0, None, 0));
     assert_eq!(machine.bytes_of(&[BLOBS.number(), GROUPS.number()]), 0);
-    assert_eq!(machine.once(whole("other", Expect::Absent, 0)).unwrap().file.size, 0, "it needs no upload");
+    assert_eq!(
+        machine.once(whole("other", Expect::Absent, 0)).unwrap().file.size,
+        0,
+        "it needs no upload"
+    );
 }
 
 #[test]
@@ -160,11 +201,24 @@ fn groups_are_placed_in_order_and_epochs_rise_by_one() {
     let allocation = machine.allocate(allocate_request(blob, 1, 0, 2), &[3, 1]).unwrap();
     assert_eq!((allocation.epoch, allocation.nodes), (Epoch(2), ids(&[3, 1])));
     let older = machine.allocate(allocate_request(blob, 1, 0, 1), &[2, 1]).unwrap();
-    assert_eq!((older.epoch, older.nodes), (Epoch(2), ids(&[3, 1])), "an epoch that was passed is answered as it is");
-    assert_eq!(machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2]).unwrap().epoch, Epoch::FIRST);
+    assert_eq!(
+        (older.epoch, older.nodes),
+        (Epoch(2), ids(&[3, 1])),
+        "an epoch that was passed is answered as it is"
+    );
+    assert_eq!(
+        machine.allocate(allocate_request(blob, 1, 1, 1), &[1, 2]).unwrap().epoch,
+        Epoch::FIRST
+    );
 
-    assert_eq!(machine.allocate(allocate_request(blob, 2, 2, 1), &[1, 2]), Err(Refusal::UploadGone));
-    assert_eq!(machine.allocate(allocate_request(BlobNumber(9), 1, 2, 1), &[1, 2]), Err(Refusal::UploadGone));
+    assert_eq!(
+        machine.allocate(allocate_request(blob, 2, 2, 1), &[1, 2]),
+        Err(Refusal::UploadGone)
+    );
+    assert_eq!(
+        machine.allocate(allocate_request(BlobNumber(9), 1, 2, 1), &[1, 2]),
+        Err(Refusal::UploadGone)
+    );
 }
 
 #[test]
@@ -208,7 +262,11 @@ fn an_incomplete_upload_cannot_be_committed() {
 
         let refusal = Err(Refusal::Incomplete { reported, expected });
         let text = format!("{chunks:?} as {size} bytes");
-        assert_eq!(machine.commit(finished(blob, 1, size, vec![report(0, 1, chunks)])), refusal, "{text}");
+        assert_eq!(
+            machine.commit(finished(blob, 1, size, vec![report(0, 1, chunks)])),
+            refusal,
+            "{text}"
+        );
         assert_eq!(machine.names(), [""; 0]);
     }
 }
@@ -220,13 +278,16 @@ fn a_commit_reads_no_more_for_a_large_file_than_for_a_small_one() {
         let blob = machine.open(1, "a");
         for group in 1..=groups {
             let mut request = allocate_request(blob, 1, group, 1);
-            let chunks = (0..16).map(|slot| chunk((group - 1) * 16 + slot, CHUNK, 0, &[1, 2, 3])).collect();
+            let chunks =
+                (0..16).map(|slot| chunk((group - 1) * 16 + slot, CHUNK, 0, &[1, 2, 3])).collect();
             request.reports = vec![report(group - 1, 1, chunks)];
             machine.allocate(request, &[1, 2, 3]).unwrap();
         }
 
         machine.state.gets.set(0);
-        machine.commit(finished(blob, 1, u64::from(groups) * 16 * u64::from(CHUNK), vec![])).unwrap();
+        machine
+            .commit(finished(blob, 1, u64::from(groups) * 16 * u64::from(CHUNK), vec![]))
+            .unwrap();
         machine.state.gets.get()
     };
 
@@ -251,7 +312,10 @@ fn an_entry_that_is_too_large_is_refused_before_it_is_proposed() {
         Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command).check_size(),
         Err(Refusal::TooLarge)
     );
-    assert_eq!(Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, Tick).check_size(), Ok(()));
+    assert_eq!(
+        Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, Tick).check_size(),
+        Ok(())
+    );
 }
 
 #[test]
@@ -260,7 +324,9 @@ fn a_commit_is_refused_if_reported_chunks_have_lost_copies() {
     let blob = machine.open(1, "a");
     let other = machine.open(2, "b");
     let first = vec![report(0, 1, vec![chunk(0, CHUNK, 7, &[1, 2])])];
-    machine.allocate(AllocateGroup { reports: first, ..allocate_request(blob, 1, 0, 1) }, &[]).unwrap();
+    machine
+        .allocate(AllocateGroup { reports: first, ..allocate_request(blob, 1, 0, 1) }, &[])
+        .unwrap();
 
     // Node 2 loses its store, which leaves one replica.
     machine.register(2, 20, 99).unwrap();
@@ -298,7 +364,9 @@ fn the_random_part_of_a_blob_id_is_chosen_once_and_checked() {
 
     // The leader draws a new random number for a retry, but the blob keeps the first one.
     assert_eq!(machine.apply(create(6)).unwrap(), created);
-    let digest = |command| Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command).request_digest();
+    let digest = |command| {
+        Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command).request_digest()
+    };
     assert_eq!(digest(create(5)), digest(create(6)));
 
     let blob = created.first_group.unwrap().blob;
@@ -313,12 +381,18 @@ fn the_random_part_of_a_blob_id_is_chosen_once_and_checked() {
         checksum: chunk_report.checksum,
         holders: chunk_report.holders.clone(),
     };
-    let reports =
-        |random| RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports: vec![late(random)] };
+    let reports = |random| RecordCopies {
+        reporter: NodeId(1),
+        incarnation: Incarnation(1),
+        reports: vec![late(random)],
+    };
     let commit = finished(created.blob, 1, u64::from(CHUNK), vec![]);
 
     machine.apply(reports(6)).unwrap();
-    assert_eq!(machine.commit(commit.clone()), Err(Refusal::Incomplete { reported: 0, expected: 1 }));
+    assert_eq!(
+        machine.commit(commit.clone()),
+        Err(Refusal::Incomplete { reported: 0, expected: 1 })
+    );
 
     machine.apply(reports(5)).unwrap();
     machine.commit(commit).unwrap();

@@ -48,7 +48,9 @@ fn a_quota_a_move_and_a_write_cost_the_same_however_large_the_tree_is() {
 
         let steps: [&dyn Fn(&mut Machine); 3] = [
             &|machine| machine.set_quota("tree", bytes(9)),
-            &|machine| drop(machine.once(whole(&format!("tree/{deep}/next"), Expect::Absent, 0)).unwrap()),
+            &|machine| {
+                drop(machine.once(whole(&format!("tree/{deep}/next"), Expect::Absent, 0)).unwrap())
+            },
             &|machine| drop(machine.once(move_of("tree", "target/tree")).unwrap()),
         ];
         steps.map(|step| {
@@ -73,7 +75,8 @@ fn du_reads_no_files_and_lists_directories_in_pages() {
     machine.set_quota("top/7", bytes(9));
 
     let list = |machine: &Machine, text, after| {
-        query(list_usage(&machine.state, &ListUsage { directory: machine.inode(text), after })).unwrap()
+        query(list_usage(&machine.state, &ListUsage { directory: machine.inode(text), after }))
+            .unwrap()
     };
     let first = list(&machine, "top", None);
     let rest = list(&machine, "top", first.directories.last().map(|(_, usage)| usage.inode));
@@ -85,7 +88,10 @@ fn du_reads_no_files_and_lists_directories_in_pages() {
 
     machine.state.touched.set(0);
     let reply = query(show_usage(&machine.state, &ShowUsage { target: by_name("flat") })).unwrap();
-    assert_eq!((reply.usage.files, list(&machine, "flat", None).directories), (LIST_PAGE_MAX as u64 + 1, vec![]));
+    assert_eq!(
+        (reply.usage.files, list(&machine, "flat", None).directories),
+        (LIST_PAGE_MAX as u64 + 1, vec![])
+    );
     assert!(machine.state.touched.get() < 20, "{:?}", machine.state.touched);
 }
 
@@ -94,10 +100,19 @@ fn space_is_that_of_the_nearest_quota_and_free_is_the_least_of_all() {
     let mut machine = Machine::with_quota(Quota { bytes: Some(100), files: Some(10) });
     machine.set_quota("q/inner", bytes(80));
     machine.store("q/a", 50).unwrap();
-    machine.create(CreateBlob { size_hint: Some(10), ..create_request(1, "q/inner/b") }, &[1, 2]).unwrap();
+    machine
+        .create(CreateBlob { size_hint: Some(10), ..create_request(1, "q/inner/b") }, &[1, 2])
+        .unwrap();
 
-    let quotas = query(write_limits(&machine.state, machine.inode("q/inner"))).unwrap().unwrap().quotas;
-    let cluster = Space { total_bytes: 9999, free_bytes: 999, files: 77, free_files: None, are_nodes_full: false };
+    let quotas =
+        query(write_limits(&machine.state, machine.inode("q/inner"))).unwrap().unwrap().quotas;
+    let cluster = Space {
+        total_bytes: 9999,
+        free_bytes: 999,
+        files: 77,
+        free_files: None,
+        are_nodes_full: false,
+    };
     assert_eq!(cluster.within(&[]), cluster);
     assert_eq!(
         cluster.within(&quotas),
@@ -122,12 +137,16 @@ fn fsck_finds_wrong_sums_and_no_others_while_directories_change() {
     let check = |machine: &mut Machine, between_pages: fn(&mut Machine)| {
         let first = check_usage(&machine.state, &CheckUsage { from: None }).unwrap();
         between_pages(machine);
-        let second = check_usage(&machine.state, &CheckUsage { from: Some(first.next.unwrap()) }).unwrap();
+        let second =
+            check_usage(&machine.state, &CheckUsage { from: Some(first.next.unwrap()) }).unwrap();
         assert_eq!(second.next, None);
         BTreeSet::from_iter([first.wrong, second.wrong].concat())
     };
     assert_eq!(check(&mut machine, |_| ()), BTreeSet::new());
-    assert_eq!(check(&mut machine, |machine| drop(machine.once(move_of("large/0", "large/z")))), BTreeSet::new());
+    assert_eq!(
+        check(&mut machine, |machine| drop(machine.once(move_of("large/0", "large/z")))),
+        BTreeSet::new()
+    );
 
     // Corrupt the totals of two directories. Their parents' totals then no longer add up either.
     let large = machine.inode("large");

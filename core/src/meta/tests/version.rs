@@ -38,7 +38,11 @@ fn a_replaced_version_stays_readable_by_its_id_until_its_grace_ends() {
     machine.now += delete_grace_ms() - 1;
     machine.apply(Tick).unwrap();
     let removed = FileInfo { links: 0, changed: file_time(5_000), ..old.clone() };
-    assert_eq!(machine.by_id(old.inode), Ok(removed), "it has its last name, although the directory is gone");
+    assert_eq!(
+        machine.by_id(old.inode),
+        Ok(removed),
+        "it has its last name, although the directory is gone"
+    );
     assert_eq!(machine.locate(old.blob.unwrap()), groups);
 
     machine.now += 1;
@@ -82,7 +86,9 @@ fn an_upload_can_take_a_name_that_became_free_with_another_commit() {
     machine.delete(1, "a").unwrap();
 
     assert_eq!(commit(&mut machine, new, 1), Err(Refusal::Replaced));
-    machine.once(Commit { expect: Expect::Absent, ..machine.commit_of(finished(new, 1, 0, vec![])) }).unwrap();
+    machine
+        .once(Commit { expect: Expect::Absent, ..machine.commit_of(finished(new, 1, 0, vec![])) })
+        .unwrap();
     assert_eq!(counters(&machine.state).unwrap().files, 1);
 }
 
@@ -109,7 +115,10 @@ fn an_existing_file_is_replaced_only_on_request() {
 
     assert_eq!(machine.create(create_request(2, "a"), &[1, 2, 3]), Err(Refusal::NameExists));
     let reports = vec![report(0, 1, vec![chunk(0, CHUNK, 0, &[1, 2])])];
-    assert_eq!(machine.commit(finished(blob, 1, u64::from(CHUNK), reports)), Err(Refusal::NameExists));
+    assert_eq!(
+        machine.commit(finished(blob, 1, u64::from(CHUNK), reports)),
+        Err(Refusal::NameExists)
+    );
     assert_eq!(machine.stat("a"), Ok(current_file));
 }
 
@@ -124,9 +133,14 @@ fn a_repeated_commit_has_the_same_result_after_the_version_was_replaced_or_delet
     let before = machine.state.pairs.clone();
     machine.now += 1;
     assert_eq!(commit(&mut machine, first, 1), Ok(first_result));
-    assert_eq!(commit(&mut machine, first, 9), Err(Refusal::UploadGone), "only its writer is answered");
+    assert_eq!(
+        commit(&mut machine, first, 9),
+        Err(Refusal::UploadGone),
+        "only its writer is answered"
+    );
     let counters = &COUNTERS.encode(&())[..];
-    let changed_rows = machine.state.pairs.iter().filter(|(key, value)| before.get(*key) != Some(value));
+    let changed_rows =
+        machine.state.pairs.iter().filter(|(key, value)| before.get(*key) != Some(value));
     assert!(changed_rows.map(|(key, _)| &key[..]).eq([counters]), "nothing but time has changed");
 
     machine.delete(1, "a").unwrap();
@@ -153,7 +167,8 @@ fn late_copies_of_a_replaced_version_are_recorded_for_its_readers() {
     let incarnation = Incarnation(1);
     machine.apply(RecordCopies { reporter, incarnation, reports: vec![late] }).unwrap();
 
-    let holders: Vec<u64> = machine.locate(old.blob.unwrap())[0].holders.iter().map(|holder| holder.node.0).collect();
+    let holders: Vec<u64> =
+        machine.locate(old.blob.unwrap())[0].holders.iter().map(|holder| holder.node.0).collect();
     assert_eq!(holders, [1, 2, 3]);
 }
 
@@ -166,14 +181,21 @@ fn a_resumed_upload_replaces_the_version_that_exists_when_it_resumes() {
     commit(&mut machine, other_upload, 2).unwrap();
     assert_eq!(commit(&mut machine, slow_upload, 1), Err(Refusal::Replaced));
 
-    assert_eq!(machine.apply(resume_request(3, "a", 0)), Err(Refusal::NameExists), "it must have leave to replace");
+    assert_eq!(
+        machine.apply(resume_request(3, "a", 0)),
+        Err(Refusal::NameExists),
+        "it must have leave to replace"
+    );
     let resume = resume_over(3, "a", 0);
     assert!(matches!(machine.resume(resume.clone()).unwrap(), FoundUpload::Resumed(_)));
 
     // The file is replaced again after the upload has resumed.
     let newest = machine.open_over(4, "a");
     commit(&mut machine, newest, 4).unwrap();
-    assert!(matches!(machine.apply(resume).unwrap(), FoundUpload::Resumed(_)), "a repeated request means the first");
+    assert!(
+        matches!(machine.apply(resume).unwrap(), FoundUpload::Resumed(_)),
+        "a repeated request means the first"
+    );
     assert_eq!(commit(&mut machine, slow_upload, 3), Err(Refusal::Replaced));
 
     machine.resume(resume_over(5, "a", 0)).unwrap();

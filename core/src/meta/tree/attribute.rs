@@ -14,7 +14,10 @@ use crate::refusal::Refusal;
 ///
 /// # Errors
 /// [`Refusal::DirectoryGone`]. Also fails if the state cannot be read.
-pub fn find_entry(view: &dyn StateReader, target: &FileTarget) -> Result<Option<ListEntry>, MetadataError> {
+pub fn find_entry(
+    view: &dyn StateReader,
+    target: &FileTarget,
+) -> Result<Option<ListEntry>, MetadataError> {
     if let FileTarget::Revision(revision) = target {
         return Ok(find_revision(view, *revision)?.map(ListEntry::File));
     }
@@ -31,13 +34,21 @@ pub fn find_entry(view: &dyn StateReader, target: &FileTarget) -> Result<Option<
 /// # Errors
 /// [`Refusal::NotFound`] if there is no such file.
 pub fn stat(view: &dyn StateReader, target: &FileTarget) -> Result<FileInfo, MetadataError> {
-    if let Some(ListEntry::File(info)) = find_entry(view, target)? { Ok(info) } else { Err(Refusal::NotFound.into()) }
+    if let Some(ListEntry::File(info)) = find_entry(view, target)? {
+        Ok(info)
+    } else {
+        Err(Refusal::NotFound.into())
+    }
 }
 
 /// Returns a file's metadata at a revision, from a snapshot, the live file or an old version.
 ///
-/// Outside of snapshots, this finds only a version's last revision, because the sizes of earlier ones are not recorded.
-fn find_revision(view: &dyn StateReader, revision: Revision) -> Result<Option<FileInfo>, MetadataError> {
+/// Outside of snapshots, this finds only a version's last revision, because the sizes of earlier
+/// ones are not recorded.
+fn find_revision(
+    view: &dyn StateReader,
+    revision: Revision,
+) -> Result<Option<FileInfo>, MetadataError> {
     if let Some(file) = PastFile::of_revision(view, revision)? {
         let name = file.name(view)?;
         return Ok(if let ListEntry::File(info) = file.entry(name) { Some(info) } else { None });
@@ -58,7 +69,8 @@ fn find_revision(view: &dyn StateReader, revision: Revision) -> Result<Option<Fi
 pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<ListEntry, MetadataError> {
     let (id, name, mut record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
 
-    // An object lock also protects the headers and user metadata, because a client may need them to interpret the bytes.
+    // An object lock also protects the headers and user metadata, because a client may need them to
+    // interpret the bytes.
     if request.extended.as_ref().is_some_and(|change| describes_bytes(&change.name)) {
         retention::check_unlocked(tx, &record, false)?;
     }
@@ -78,7 +90,10 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetAttributes) -> Result<ListEntr
 }
 
 /// Changes the user or the group of a file or directory.
-pub fn change_owner(tx: &mut Transaction<'_>, request: &ChangeOwner) -> Result<ListEntry, MetadataError> {
+pub fn change_owner(
+    tx: &mut Transaction<'_>,
+    request: &ChangeOwner,
+) -> Result<ListEntry, MetadataError> {
     let (.., record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
     let change = request.completed(record.attributes.owner);
     set(tx, &SetAttributes { target: request.target.clone(), change, extended: None })

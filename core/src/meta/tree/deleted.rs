@@ -6,10 +6,12 @@ use crate::meta::inode::requester::Requester;
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{account, description, inodes, mark, trash, usage};
 use crate::meta::record::{
-    ChargeRecord, InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord,
-    VersionId, VersionRecord,
+    ChargeRecord, InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, TrashOrigin,
+    TrashRecord, VersionId, VersionRecord,
 };
-use crate::meta::state::{CHARGES, EXCESS_TRASH, INODES, OLD_VERSIONS, REMOVED, TRASH, TRASH_BELOW, Transaction};
+use crate::meta::state::{
+    CHARGES, EXCESS_TRASH, INODES, OLD_VERSIONS, REMOVED, TRASH, TRASH_BELOW, Transaction,
+};
 use crate::meta::table::{MetadataError, PageBudget, RowScan, StateError, StateReader};
 use crate::model::{ListEntry, Purge, Purged, Right};
 use crate::name::NameBytes;
@@ -44,10 +46,14 @@ impl<'p> RemovedNames<'p> {
     }
 
     /// Returns the name and trash key of the next matching item.
-    fn next(&mut self, view: &dyn StateReader) -> Result<Option<(NameBytes, TrashKey)>, StateError> {
+    fn next(
+        &mut self,
+        view: &dyn StateReader,
+    ) -> Result<Option<(NameBytes, TrashKey)>, StateError> {
         let Some(((name, Reverse(number)), at)) = self.rows.next(view)? else { return Ok(None) };
 
-        let is_match = if self.whole_name { &name[..] == self.prefix } else { name.starts_with(self.prefix) };
+        let is_match =
+            if self.whole_name { &name[..] == self.prefix } else { name.starts_with(self.prefix) };
         if !is_match {
             return Ok(None);
         }
@@ -58,7 +64,8 @@ impl<'p> RemovedNames<'p> {
 
 /// Returns one page of the trash items that can be restored at the cluster time `now`.
 ///
-/// Skips the items that `requester` may not see. A page never ends at such an item, because the cursor would reveal its name.
+/// Skips the items that `requester` may not see. A page never ends at such an item, because the
+/// cursor would reveal its name.
 pub fn list_deleted(
     view: &dyn StateReader,
     requester: &Requester,
@@ -74,7 +81,8 @@ pub fn list_deleted(
     let mut budget = PageBudget::new(request.limit);
     let mut unrestorable_rows = 0;
     let mut cursor = None;
-    let mut names = RemovedNames::new(&request.prefix, request.whole_name, request.after.as_deref());
+    let mut names =
+        RemovedNames::new(&request.prefix, request.whole_name, request.after.as_deref());
 
     while let Some((name, key)) = names.next(view)? {
         // Earlier removals of the same name have expired too.
@@ -108,20 +116,30 @@ pub fn list_deleted(
 /// Describes a trash item, or returns `None` if it cannot be restored.
 ///
 /// That happens when the file was purged under another of its names.
-fn restorable(view: &dyn StateReader, key: TrashKey, grace: &RemovalGrace) -> Result<Option<DeletedFile>, StateError> {
+fn restorable(
+    view: &dyn StateReader,
+    key: TrashKey,
+    grace: &RemovalGrace,
+) -> Result<Option<DeletedFile>, StateError> {
     let TrashRecord { item, origin, .. } = TRASH.referred(view, key)?;
     let TrashOrigin { name, reason, operation } = origin.ok_or_else(|| TRASH.damaged(key))?;
 
     let (written_at, entry) = match item {
-        TrashItem::Entry(target) => match inodes::get(view, target.inode())?.filter(|record| can_link(record, grace)) {
-            Some(record) => {
-                (record.version().map(|version| version.stored_at), description::entry(target.inode(), name, record))
+        TrashItem::Entry(target) => {
+            match inodes::get(view, target.inode())?.filter(|record| can_link(record, grace)) {
+                Some(record) => (
+                    record.version().map(|version| version.stored_at),
+                    description::entry(target.inode(), name, record),
+                ),
+                None => return Ok(None),
             }
-            None => return Ok(None),
-        },
+        }
         TrashItem::Version(VersionId { inode, created }) => {
             let old = OLD_VERSIONS.referred(view, (inode, created))?;
-            (Some(old.version.stored_at), ListEntry::File(description::of_old_version(inode, name, old)))
+            (
+                Some(old.version.stored_at),
+                ListEntry::File(description::of_old_version(inode, name, old)),
+            )
         }
         TrashItem::Change(_) => return Err(TRASH.damaged(key).into()),
     };
@@ -129,7 +147,15 @@ fn restorable(view: &dyn StateReader, key: TrashKey, grace: &RemovalGrace) -> Re
     let removed_ms = whole_milliseconds(grace.age(key.at));
     let left_ms = whole_milliseconds(grace.left(key));
     let written_ms = written_at.map(|time| whole_milliseconds(grace.age(time))).into();
-    Ok(Some(DeletedFile { entry, operation, number: key.number, reason, removed_ms, left_ms, written_ms }))
+    Ok(Some(DeletedFile {
+        entry,
+        operation,
+        number: key.number,
+        reason,
+        removed_ms,
+        left_ms,
+        written_ms,
+    }))
 }
 
 /// Ends the grace period of one batch of the trash items that match the request.
@@ -161,8 +187,12 @@ struct PurgeBatch {
 
 /// Selects the next trash items to purge.
 ///
-/// For an unprivileged caller, skips the items that it may not manage or that were removed too recently. Fails if only such recent items remain.
-fn select_for_purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<PurgeBatch, MetadataError> {
+/// For an unprivileged caller, skips the items that it may not manage or that were removed too
+/// recently. Fails if only such recent items remain.
+fn select_for_purge(
+    tx: &mut Transaction<'_>,
+    request: &Purge,
+) -> Result<PurgeBatch, MetadataError> {
     let mut names = RemovedNames::new(&request.prefix, request.whole_name, None);
     let requester = Requester::of(tx)?;
     let grace = RemovalGrace::read(&tx.state, tx.counters.time)?;
@@ -177,7 +207,9 @@ fn select_for_purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<PurgeBa
         && let Some((_, key)) = names.next(&tx.state)?
     {
         if !requester.is_privileged
-            && !requester.below(&tx.state, &TRASH.referred(&tx.state, key)?.marked)?.has(Right::Manage)
+            && !requester
+                .below(&tx.state, &TRASH.referred(&tx.state, key)?.marked)?
+                .has(Right::Manage)
         {
             forbidden_items += 1;
             if forbidden_items > PURGE_PASSED_MAX {
@@ -202,7 +234,8 @@ fn select_for_purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<PurgeBa
         return Err(Refusal::TooYoungToPurge { after_ms }.into());
     }
 
-    // If young items remain, make the client ask again, so that a later request fails and reports them.
+    // If young items remain, make the client ask again, so that a later request fails and reports
+    // them.
     Ok(PurgeBatch { keys, has_more: is_full || young_items > 0 })
 }
 
@@ -210,7 +243,8 @@ fn select_for_purge(tx: &mut Transaction<'_>, request: &Purge) -> Result<PurgeBa
 ///
 /// Returns false if there was nothing to purge.
 pub fn purge_excess(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
-    // Start with the innermost directories. Otherwise one directory with a lot of trash would push its siblings' items out of the quota that they share.
+    // Start with the innermost directories. Otherwise one directory with a lot of trash would push
+    // its siblings' items out of the quota that they share.
     let mut by_depth = Vec::new();
     for directory in EXCESS_TRASH.range(..).keys(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)? {
         let depth = mark::above(&tx.state, directory)?.0.len();
@@ -229,14 +263,21 @@ pub fn purge_excess(tx: &mut Transaction<'_>) -> Result<bool, MetadataError> {
 }
 
 /// Purges a directory's oldest trash item, or returns false if the trash fits the quota.
-fn purge_oldest(tx: &mut Transaction<'_>, directory: InodeId, budget: &mut usize) -> Result<bool, MetadataError> {
+fn purge_oldest(
+    tx: &mut Transaction<'_>,
+    directory: InodeId,
+    budget: &mut usize,
+) -> Result<bool, MetadataError> {
     let record = CHARGES.referred(&tx.state, directory)?;
     let charges = record.charges + tx.usage.charges.get(&directory).copied().unwrap_or_default();
     if !usage::has_excess_trash(account::lowest_limits(&tx.state, directory)?, charges.trash) {
         return Ok(false);
     }
 
-    let oldest = TRASH_BELOW.range((directory, record.first_trash)..=(directory, u64::MAX)).rows(&tx.state, 1)?.pop();
+    let oldest = TRASH_BELOW
+        .range((directory, record.first_trash)..=(directory, u64::MAX))
+        .rows(&tx.state, 1)?
+        .pop();
     let (_, key) = oldest.ok_or_else(|| CHARGES.damaged(directory))?;
     tx.put(CHARGES, directory, &ChargeRecord { first_trash: key.number, ..record });
 
@@ -246,7 +287,9 @@ fn purge_oldest(tx: &mut Transaction<'_>, directory: InodeId, budget: &mut usize
 
 /// Purges one trash item, and counts it in `purged`.
 ///
-/// Purging a file also purges the old versions that are kept only for readers, because they may use the same blobs. The number of old versions is subtracted from `budget`. Versions beyond [`FREED_VERSIONS_PER_ENTRY_MAX`] expire at their usual time.
+/// Purging a file also purges the old versions that are kept only for readers, because they may use
+/// the same blobs. The number of old versions is subtracted from `budget`. Versions beyond
+/// [`FREED_VERSIONS_PER_ENTRY_MAX`] expire at their usual time.
 fn purge_item(
     tx: &mut Transaction<'_>,
     key: TrashKey,
@@ -258,7 +301,10 @@ fn purge_item(
 
     let size = match item.item {
         TrashItem::Version(VersionId { inode, created }) => {
-            let old = OldVersion { trash: purged_key, ..OLD_VERSIONS.referred(&tx.state, (inode, created))? };
+            let old = OldVersion {
+                trash: purged_key,
+                ..OLD_VERSIONS.referred(&tx.state, (inode, created))?
+            };
             tx.put(OLD_VERSIONS, (inode, created), &old);
 
             // Count only versions that users can see in the trash.
@@ -267,7 +313,9 @@ fn purge_item(
         TrashItem::Entry(target) => {
             // If the inode has another name, or lost one later, only this name is purged.
             let id = target.inode();
-            let Some(record) = tx.get(INODES, id)?.filter(|record| record.place == InodePlace::Trash(key)) else {
+            let Some(record) =
+                tx.get(INODES, id)?.filter(|record| record.place == InodePlace::Trash(key))
+            else {
                 return Ok(());
             };
 
@@ -277,7 +325,9 @@ fn purge_item(
             let versions = OLD_VERSIONS.range((id, CommitNumber(0))..=(id, CommitNumber(u64::MAX)));
             let versions = versions.rows(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)?;
             *budget = budget.saturating_sub(versions.len());
-            for (_, old) in versions.into_iter().filter(|(_, old)| old.trash.retention == Retention::Brief) {
+            for (_, old) in
+                versions.into_iter().filter(|(_, old)| old.trash.retention == Retention::Brief)
+            {
                 purge_item(tx, old.trash, purged, budget)?;
             }
 

@@ -7,13 +7,18 @@ use crate::meta::inode::{description, inodes};
 use crate::meta::record::{DirectoryState, EntryTarget, InodeBody, InodePlace, InodeRecord};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
-use crate::model::{AttributeChange, DirectoryInfo, FileAttributes, MakeDirectory, RemovalReason, RemoveDirectory};
+use crate::model::{
+    AttributeChange, DirectoryInfo, FileAttributes, MakeDirectory, RemovalReason, RemoveDirectory,
+};
 use crate::refusal::Refusal;
 
 /// Creates a directory, or updates the attributes of an existing one.
 ///
 /// An existing explicit directory is left unchanged if the request has no mode.
-pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<DirectoryInfo, MetadataError> {
+pub fn make(
+    tx: &mut Transaction<'_>,
+    request: &MakeDirectory,
+) -> Result<DirectoryInfo, MetadataError> {
     let MakeDirectory { ref path, attributes, is_exclusive } = *request;
 
     let (id, record) = match path::look(&tx.state, path)? {
@@ -22,16 +27,27 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<Directo
             let first = entries::add(tx, path, EntryTarget::Directory(id), None)?;
             let parent = first.directory;
 
-            let empty =
-                inodes::new_directory(InodePlace::Linked { first, count: 1 }, attributes, tx.request.time, true);
-            let facts = Facts::stated(empty.attributes).complete(tx, Origin::Directory, parent, None)?;
+            let empty = inodes::new_directory(
+                InodePlace::Linked { first, count: 1 },
+                attributes,
+                tx.request.time,
+                true,
+            );
+            let facts =
+                Facts::stated(empty.attributes).complete(tx, Origin::Directory, parent, None)?;
             (id, facts.of(empty))
         }
         NameLookup::Found(_, EntryTarget::Directory(id)) if !is_exclusive => {
             let (mut record, state) = inodes::referred_directory(&tx.state, id)?;
             if !state.is_kept || attributes.mode.is_some() {
                 let FileAttributes { modified, accessed, mode, owner, .. } = attributes;
-                let change = AttributeChange { modified: Some(modified), accessed, mode, owner, clears_set_id: false };
+                let change = AttributeChange {
+                    modified: Some(modified),
+                    accessed,
+                    mode,
+                    owner,
+                    clears_set_id: false,
+                };
                 facts::change(tx, &mut record, change);
                 record.body = InodeBody::Directory(DirectoryState { is_kept: true, ..state });
                 record.touch(tx.request.time);
@@ -48,9 +64,11 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeDirectory) -> Result<Directo
 
 /// Removes an empty directory.
 ///
-/// With `when_empty`, a directory that still has entries is removed later, together with its last entry. A marked directory stays in that case.
+/// With `when_empty`, a directory that still has entries is removed later, together with its last
+/// entry. A marked directory stays in that case.
 pub fn remove(tx: &mut Transaction<'_>, request: &RemoveDirectory) -> Result<(), MetadataError> {
-    let (link, target @ EntryTarget::Directory(id)) = path::existing(&tx.state, &request.path, request.expected)?
+    let (link, target @ EntryTarget::Directory(id)) =
+        path::existing(&tx.state, &request.path, request.expected)?
     else {
         return Err(Refusal::NotFound.into());
     };

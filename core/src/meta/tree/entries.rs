@@ -1,7 +1,8 @@
 //! Adds and removes the entries of directories. Each change sets the times of the directory.
 //!
-//! Names are stored component by component, so moving a directory changes nothing below it. Each directory has upper bounds for
-//! the length and the depth of the names below it, which show whether a move could make one too long or too deep.
+//! Names are stored component by component, so moving a directory changes nothing below it. Each
+//! directory has upper bounds for the length and the depth of the names below it, which show
+//! whether a move could make one too long or too deep.
 
 use super::{former_name, path};
 use crate::id::InodeId;
@@ -17,7 +18,8 @@ use crate::refusal::Refusal;
 
 /// Adds a directory entry for `target`, and returns its link.
 ///
-/// Creates missing parents if the path allows it. The caller must check that the name is free, and must write the inode. When a directory is moved with its contents, `moved` is its state.
+/// Creates missing parents if the path allows it. The caller must check that the name is free, and
+/// must write the inode. When a directory is moved with its contents, `moved` is its state.
 pub fn add(
     tx: &mut Transaction<'_>,
     path: &FilePath,
@@ -28,9 +30,12 @@ pub fn add(
     let mut directory = path.start;
     components.next_back();
 
-    // Give each new parent its final bounds at once. Otherwise every new parent would have to raise the bounds of all its ancestors.
+    // Give each new parent its final bounds at once. Otherwise every new parent would have to raise
+    // the bounds of all its ancestors.
     let subtree = moved.unwrap_or_default();
-    let mut longest = path.name.as_bytes().len() + usize::from(subtree.longest) + usize::from(subtree.longest > 0);
+    let mut longest = path.name.as_bytes().len()
+        + usize::from(subtree.longest)
+        + usize::from(subtree.longest > 0);
     let mut deepest = path.name.components().count() + usize::from(subtree.deepest);
 
     for component in components {
@@ -46,7 +51,12 @@ pub fn add(
                     deepest: u16::try_from(deepest).unwrap_or(u16::MAX),
                     ..DirectoryState::default()
                 };
-                create_parent(tx, Link { directory, component: component.into() }, state, path.parents)?
+                create_parent(
+                    tx,
+                    Link { directory, component: component.into() },
+                    state,
+                    path.parents,
+                )?
             }
         };
     }
@@ -85,10 +95,16 @@ fn insert(
 ) -> Result<(), MetadataError> {
     let is_directory = matches!(target, EntryTarget::Directory(_));
     path::check_writable(&tx.state, link.directory, &link.component)?;
-    past::set_entry(tx, path::entry_key(link.directory, &link.component, is_directory), Some(target))?;
-    let mut cached_parent = Some(adjust_counts(tx, link.directory, 1, is_directory.into(), parents)?);
+    past::set_entry(
+        tx,
+        path::entry_key(link.directory, &link.component, is_directory),
+        Some(target),
+    )?;
+    let mut cached_parent =
+        Some(adjust_counts(tx, link.directory, 1, is_directory.into(), parents)?);
 
-    // Walk towards the root and raise the bounds, until a directory's bounds already cover the new path.
+    // Walk towards the root and raise the bounds, until a directory's bounds already cover the new
+    // path.
     let DirectoryState { longest, mut deepest, .. } = moved.unwrap_or_default();
     let mut next_link = Some(link.clone());
     let mut path_bytes = usize::from(longest);
@@ -98,7 +114,10 @@ fn insert(
             return Err(Refusal::NameTooLong.into());
         }
         let longest = u16::try_from(path_bytes).map_err(|_| Refusal::NameTooLong)?;
-        deepest = deepest.checked_add(1).filter(|depth| usize::from(*depth) <= DEPTH_MAX).ok_or(Refusal::TooDeep)?;
+        deepest = deepest
+            .checked_add(1)
+            .filter(|depth| usize::from(*depth) <= DEPTH_MAX)
+            .ok_or(Refusal::TooDeep)?;
 
         let (record, state) = match cached_parent.take() {
             Some(parent) => parent,
@@ -109,8 +128,11 @@ fn insert(
         }
 
         next_link = record.first_link().cloned();
-        let state =
-            DirectoryState { longest: longest.max(state.longest), deepest: deepest.max(state.deepest), ..state };
+        let state = DirectoryState {
+            longest: longest.max(state.longest),
+            deepest: deepest.max(state.deepest),
+            ..state
+        };
         inodes::put(tx, directory, &InodeRecord { body: InodeBody::Directory(state), ..record })?;
     }
 
@@ -118,7 +140,12 @@ fn insert(
 }
 
 /// Removes a directory entry. The caller must update the inode that it pointed to.
-pub fn remove(tx: &mut Transaction<'_>, link: &Link, target: EntryTarget, parents: Parents) -> Result<(), StateError> {
+pub fn remove(
+    tx: &mut Transaction<'_>,
+    link: &Link,
+    target: EntryTarget,
+    parents: Parents,
+) -> Result<(), StateError> {
     let is_directory = matches!(target, EntryTarget::Directory(_));
     past::set_entry(tx, path::entry_key(link.directory, &link.component, is_directory), None)?;
     former_name::remember(tx, link);
@@ -136,7 +163,9 @@ fn adjust_counts(
     parents: Parents,
 ) -> Result<(InodeRecord, DirectoryState), StateError> {
     let (mut record, state) = inodes::referred_directory(&tx.state, directory)?;
-    let adjust = |count: u64, delta: i64| count.checked_add_signed(delta).ok_or_else(|| INODES.damaged(directory));
+    let adjust = |count: u64, delta: i64| {
+        count.checked_add_signed(delta).ok_or_else(|| INODES.damaged(directory))
+    };
     let entries = adjust(state.entries, entries_delta)?;
     let subdirectories = adjust(state.subdirectories, subdirectories_delta)?;
 

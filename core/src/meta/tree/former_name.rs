@@ -1,8 +1,11 @@
 //! Remembers the top-level names that were removed or moved away.
 //!
-//! Programs may keep writing to a path after its directory disappeared with its last file. A user who created a bucket with that name could read their data. So only an administrator, or the former bucket's owner, may reuse the name for a bucket.
+//! Programs may keep writing to a path after its directory disappeared with its last file. A user
+//! who created a bucket with that name could read their data. So only an administrator, or the
+//! former bucket's owner, may reuse the name for a bucket.
 //!
-//! Names without an owner are kept forever. That is safe because only users with `write` on the root can add them.
+//! Names without an owner are kept forever. That is safe because only users with `write` on the
+//! root can add them.
 
 use crate::format::Behaviour;
 use crate::id::InodeId;
@@ -16,7 +19,8 @@ use crate::model::{BucketInfo, BucketName, HOMES};
 pub fn remember(tx: &mut Transaction<'_>, link: &Link) {
     if link.directory == InodeId::ROOT
         && tx.has(Behaviour::ReservedNames)
-        && let Some(name) = str::from_utf8(&link.component).ok().and_then(|name| name.parse::<BucketName>().ok())
+        && let Some(name) =
+            str::from_utf8(&link.component).ok().and_then(|name| name.parse::<BucketName>().ok())
     {
         tx.put(FORMER_NAMES, name.to_string(), &FormerName::Ownerless);
     }
@@ -25,7 +29,10 @@ pub fn remember(tx: &mut Transaction<'_>, link: &Link) {
 /// Reserves the name of a removed bucket for its owner.
 ///
 /// If the owner already has the maximum number of reserved names, releases the oldest.
-pub fn keep_for_owner(tx: &mut Transaction<'_>, BucketInfo { name, owner, .. }: &BucketInfo) -> Result<(), StateError> {
+pub fn keep_for_owner(
+    tx: &mut Transaction<'_>,
+    BucketInfo { name, owner, .. }: &BucketInfo,
+) -> Result<(), StateError> {
     if !tx.has(Behaviour::ReservedNames) {
         return Ok(());
     }
@@ -49,7 +56,11 @@ pub fn keep_for_owner(tx: &mut Transaction<'_>, BucketInfo { name, owner, .. }: 
 }
 
 /// Returns true if an ordinary user may create a bucket with this currently unused name.
-pub fn is_free_for(view: &dyn StateReader, name: &BucketName, user: &str) -> Result<bool, StateError> {
+pub fn is_free_for(
+    view: &dyn StateReader,
+    name: &BucketName,
+    user: &str,
+) -> Result<bool, StateError> {
     Ok(match FORMER_NAMES.get(view, name.to_string())? {
         _ if name.as_str() == HOMES => false,
         None => true,

@@ -9,10 +9,12 @@ use std::ops::Bound;
 
 /// Returns one page of the files and directories in one directory.
 ///
-/// The request's prefix is the directory's path, optionally followed by a prefix of the names to list.
+/// The request's prefix is the directory's path, optionally followed by a prefix of the names to
+/// list.
 ///
 /// # Errors
-/// [`DirectoryGone`](crate::refusal::Refusal::DirectoryGone). Also fails if the state cannot be read.
+/// [`DirectoryGone`](crate::refusal::Refusal::DirectoryGone). Also fails if the state cannot be
+/// read.
 pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPage, MetadataError> {
     path::check_start(view, request.start)?;
     let mut page = EntryPage::default();
@@ -20,7 +22,8 @@ pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPa
         return Ok(page);
     }
 
-    let path_bytes = request.prefix.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
+    let path_bytes =
+        request.prefix.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
     let (path, name_prefix) = request.prefix.split_at(path_bytes);
     let Some(directory) = path::directory_at(view, request.start, path)? else { return Ok(page) };
     let Some(start) = page_start(path, request) else { return Ok(page) };
@@ -32,7 +35,8 @@ pub fn list_level(view: &dyn StateReader, request: &ListLevel) -> Result<EntryPa
             break;
         }
 
-        let entry = listing::entry_at(view, &NameBytes::concat(&[path, &component]), target.inode())?;
+        let entry =
+            listing::entry_at(view, &NameBytes::concat(&[path, &component]), target.inode())?;
         if !budget.take(entry.bytes()) {
             page.more = true;
             break;

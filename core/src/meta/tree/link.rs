@@ -30,9 +30,11 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
     if directory.is_some() && record.links() > 0 {
         return Err(Refusal::LinkToDirectory.into());
     }
-    let target = if directory.is_some() { EntryTarget::Directory(id) } else { EntryTarget::File(id) };
+    let target =
+        if directory.is_some() { EntryTarget::Directory(id) } else { EntryTarget::File(id) };
 
-    // Check that the name is free, or free it. If the inode is an older S3 version of this name, removing the delete markers restores it.
+    // Check that the name is free, or free it. If the inode is an older S3 version of this name,
+    // removing the delete markers restores it.
     match path::look(&tx.state, path)? {
         NameLookup::Free(_) if versioning::uncover(tx, id, &record, path)? => {
             return Ok(description::entry(id, path.name.clone(), inodes::referred(&tx.state, id)?));
@@ -41,10 +43,14 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
         NameLookup::Found(_, occupant) if replaces && occupant == target => {
             return Ok(description::entry(id, path.name.clone(), record));
         }
-        NameLookup::Found(link, occupant @ EntryTarget::File(_)) if replaces && directory.is_none() => {
+        NameLookup::Found(link, occupant @ EntryTarget::File(_))
+            if replaces && directory.is_none() =>
+        {
             removal::unlink(tx, &link, occupant, RemovalReason::Replaced, path.parents)?;
         }
-        NameLookup::Found(_, EntryTarget::Directory(_)) if directory.is_none() && path.parents == Parents::Implicit => {
+        NameLookup::Found(_, EntryTarget::Directory(_))
+            if directory.is_none() && path.parents == Parents::Implicit =>
+        {
             return Err(Refusal::NameConflict.into());
         }
         NameLookup::Found(..) => return Err(Refusal::NameExists.into()),
@@ -59,7 +65,8 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
         check_same_snapshot_roots(tx, id, link.directory)?;
     }
 
-    // Take the restored name out of the trash. The file's other removed names stay there, so that they can be restored too.
+    // Take the restored name out of the trash. The file's other removed names stay there, so that
+    // they can be restored too.
     let trash_key = match record.place {
         InodePlace::Trash(key) if directory.is_some() => Some(key),
         InodePlace::Trash(key) => trash::removal_of(tx, &link, target)?.or(Some(key)),
@@ -84,7 +91,8 @@ pub fn make(tx: &mut Transaction<'_>, request: &MakeLink) -> Result<ListEntry, M
 
     if let Some(state) = directory {
         // A restored directory is empty, so reset its bounds.
-        record.body = InodeBody::Directory(DirectoryState { is_kept: true, longest: 0, deepest: 0, ..state });
+        record.body =
+            InodeBody::Directory(DirectoryState { is_kept: true, longest: 0, deepest: 0, ..state });
     }
 
     inodes::stamp_name(tx, &mut record);

@@ -1,7 +1,7 @@
 //! Lists files and directories with a depth-first walk that can start at any name.
 //!
-//! The walk has at most one batch of entries in memory. When it enters a directory, it drops the rest of the batch.
-//! Later it continues after this directory with a new batch.
+//! The walk has at most one batch of entries in memory. When it enters a directory, it drops the
+//! rest of the batch. Later it continues after this directory with a new batch.
 
 use super::path;
 use crate::id::InodeId;
@@ -44,7 +44,11 @@ pub fn list(view: &dyn StateReader, request: &ListFiles) -> Result<EntryPage, St
 }
 
 /// Builds the listing entry for an inode. A trailing slash in `name` is ignored.
-pub fn entry_at(view: &dyn StateReader, name: &NameBytes, id: InodeId) -> Result<ListEntry, StateError> {
+pub fn entry_at(
+    view: &dyn StateReader,
+    name: &NameBytes,
+    id: InodeId,
+) -> Result<ListEntry, StateError> {
     let name = FileName::new(name.without_slash()).map_err(|_| INODES.damaged(id))?;
     Ok(description::entry(id, name, inodes::referred(view, id)?))
 }
@@ -70,7 +74,8 @@ struct OpenDirectory {
 }
 
 impl<'v, 'p> TreeWalk<'v, 'p> {
-    /// Starts a walk through the names below `root` that begin with `prefix` and come after `after`.
+    /// Starts a walk through the names below `root` that begin with `prefix` and come after
+    /// `after`.
     pub fn start(
         view: &'v dyn StateReader,
         root: InodeId,
@@ -78,16 +83,22 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
         after: Option<&[u8]>,
     ) -> Result<TreeWalk<'v, 'p>, StateError> {
         let after = after.filter(|after| *after >= prefix);
-        let first =
-            if after.is_none() && prefix.ends_with(b"/") { path::directory_at(view, root, prefix)? } else { None };
+        let first = if after.is_none() && prefix.ends_with(b"/") {
+            path::directory_at(view, root, prefix)?
+        } else {
+            None
+        };
         let mut walk = TreeWalk { view, prefix, first, frames: Vec::new(), path: Vec::new() };
 
         let mut directory = root;
         let mut rest = after.unwrap_or(prefix);
-        // Descend along the path of the starting name, as far as it exists. In each directory, the walk later resumes after the subdirectory that it entered.
+        // Descend along the path of the starting name, as far as it exists. In each directory, the
+        // walk later resumes after the subdirectory that it entered.
         while let Some(slash) = rest.iter().position(|byte| *byte == b'/') {
             let (component, remainder) = rest.split_at(slash + 1);
-            let Some(inner) = path::directory_in(view, directory, &component[..slash])? else { break };
+            let Some(inner) = path::directory_in(view, directory, &component[..slash])? else {
+                break;
+            };
             walk.enter(directory, Bound::Excluded(component.into()));
             walk.path.extend_from_slice(component);
             directory = inner;
@@ -95,7 +106,10 @@ impl<'v, 'p> TreeWalk<'v, 'p> {
         }
 
         let start_name = rest.into();
-        walk.enter(directory, if after.is_some() { Bound::Excluded(start_name) } else { Bound::Included(start_name) });
+        walk.enter(
+            directory,
+            if after.is_some() { Bound::Excluded(start_name) } else { Bound::Included(start_name) },
+        );
         Ok(walk)
     }
 

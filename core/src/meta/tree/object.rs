@@ -4,11 +4,13 @@ use super::path::{self, NameLookup};
 use super::versioning::{self, VersionRow};
 use crate::id::{InodeId, Revision};
 use crate::meta::inode::inodes;
-use crate::meta::record::{InodeRecord, KeptItem, KeptVersion, NameTime, ObjectRecord, VersionRecord};
+use crate::meta::record::{
+    InodeRecord, KeptItem, KeptVersion, NameTime, ObjectRecord, VersionRecord,
+};
 use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::model::{
-    BucketInfo, BucketRefusal, Digests, Etag, EtagPattern, FileType, ObjectCondition, ObjectKey, ObjectVersion,
-    StoredObject, Versioning,
+    BucketInfo, BucketRefusal, Digests, Etag, EtagPattern, FileType, ObjectCondition, ObjectKey,
+    ObjectVersion, StoredObject, Versioning,
 };
 use crate::refusal::Refusal;
 use crate::time::{ClusterTime, FileTime, WallTime};
@@ -29,19 +31,33 @@ pub struct FoundObject {
 impl FoundObject {
     /// Wraps an inode in the tree as the current version of its key.
     ///
-    /// Returns `None` unless the inode is a regular file or an explicit directory. `path_moved` is the result of [`path_time`].
-    pub fn current(id: InodeId, record: InodeRecord, path_moved: Option<NameTime>) -> Option<FoundObject> {
+    /// Returns `None` unless the inode is a regular file or an explicit directory. `path_moved` is
+    /// the result of [`path_time`].
+    pub fn current(
+        id: InodeId,
+        record: InodeRecord,
+        path_moved: Option<NameTime>,
+    ) -> Option<FoundObject> {
         let moved = path_moved.max(*record.named);
         let is_object = match record.directory() {
             Some(state) => state.is_kept,
             None => record.attributes.file_type == FileType::Regular,
         };
 
-        is_object.then_some(FoundObject { is_latest: true, row: None, inode: Some((id, record)), moved })
+        is_object.then_some(FoundObject {
+            is_latest: true,
+            row: None,
+            inode: Some((id, record)),
+            moved,
+        })
     }
 
     /// Loads the older version or delete marker that `row` describes.
-    pub fn of_row(view: &dyn StateReader, row: VersionRow, is_latest: bool) -> Result<FoundObject, StateError> {
+    pub fn of_row(
+        view: &dyn StateReader,
+        row: VersionRow,
+        is_latest: bool,
+    ) -> Result<FoundObject, StateError> {
         let inode = match row.1.item {
             KeptItem::File(id) => Some((id, inodes::referred(view, id)?)),
             KeptItem::Marker { .. } => None,
@@ -79,7 +95,11 @@ impl FoundObject {
     /// Returns the ETag and checksum, or `None` for a delete marker.
     pub fn digests(&self) -> Option<Digests> {
         let (id, record) = self.inode.as_ref()?;
-        Some(record.version().map_or(Digests { etag: Etag::EMPTY, checksum: None }, |bytes| digests_of(*id, bytes)))
+        Some(
+            record.version().map_or(Digests { etag: Etag::EMPTY, checksum: None }, |bytes| {
+                digests_of(*id, bytes)
+            }),
+        )
     }
 
     /// Returns the cluster time at which a file was last stored at or moved to its key.
@@ -93,9 +113,12 @@ impl FoundObject {
     /// The user is unknown for a directory.
     fn origin(&self) -> (FileTime, Option<&str>) {
         match (&self.row, self.bytes()) {
-            (Some((_, KeptVersion { item: KeptItem::Marker { created, user, .. }, .. })), _) => (*created, Some(user)),
+            (Some((_, KeptVersion { item: KeptItem::Marker { created, user, .. }, .. })), _) => {
+                (*created, Some(user))
+            }
             (_, Some(bytes)) => {
-                let modified = self.moved.map_or(bytes.committed_at, |moved| bytes.committed_at.max(moved.at));
+                let modified =
+                    self.moved.map_or(bytes.committed_at, |moved| bytes.committed_at.max(moved.at));
                 (modified, Some(&bytes.user))
             }
             _ => (self.inode.as_ref().map(|(_, record)| record.changed).unwrap_or_default(), None),
@@ -132,7 +155,9 @@ impl FoundObject {
     /// A delete marker has no ETag, so only `*` matches it.
     pub fn check(&self, condition: &ObjectCondition) -> Result<(), BucketRefusal> {
         let etag = self.digests().map(|digests| digests.etag);
-        let matches = |pattern: &EtagPattern| etag.map_or(*pattern == EtagPattern::Any, |etag| pattern.matches(etag));
+        let matches = |pattern: &EtagPattern| {
+            etag.map_or(*pattern == EtagPattern::Any, |etag| pattern.matches(etag))
+        };
         let modified_second = (WallTime::from(self.origin().0).0 / 1000).cast_signed();
 
         let is_satisfied = condition.if_match.as_ref().is_none_or(matches)
@@ -153,7 +178,11 @@ pub fn digests_of(inode: InodeId, bytes: &VersionRecord) -> Digests {
 }
 
 /// Returns the last time that any directory on the path of `key` was moved.
-pub fn path_time(view: &dyn StateReader, bucket: InodeId, key: &[u8]) -> Result<Option<NameTime>, StateError> {
+pub fn path_time(
+    view: &dyn StateReader,
+    bucket: InodeId,
+    key: &[u8],
+) -> Result<Option<NameTime>, StateError> {
     let mut components = key.split(|byte| *byte == b'/');
     let mut directory = bucket;
     let mut newest = None;
@@ -169,7 +198,10 @@ pub fn path_time(view: &dyn StateReader, bucket: InodeId, key: &[u8]) -> Result<
 }
 
 /// Returns the current version of a key, if there is one.
-pub fn current(view: &dyn StateReader, key: &ObjectKey) -> Result<Option<FoundObject>, MetadataError> {
+pub fn current(
+    view: &dyn StateReader,
+    key: &ObjectKey,
+) -> Result<Option<FoundObject>, MetadataError> {
     let target = match path::look(view, &key.path()) {
         Ok(NameLookup::Found(_, target)) => target,
         // S3 does not show snapshots.
@@ -196,7 +228,8 @@ pub fn find(
 ) -> Result<Option<FoundObject>, MetadataError> {
     let current = current(view, key)?;
     let has_current = current.is_some();
-    let current_match = current.filter(|object| version.is_none_or(|version| version == object.version()));
+    let current_match =
+        current.filter(|object| version.is_none_or(|version| version == object.version()));
     if current_match.is_some() || bucket.versioning == Versioning::Off {
         return Ok(current_match);
     }
@@ -227,12 +260,18 @@ pub fn existing(
 }
 
 /// Fails unless the current version of a key allows a write with this condition.
-pub fn check_write(view: &dyn StateReader, key: &ObjectKey, condition: &ObjectCondition) -> Result<(), MetadataError> {
+pub fn check_write(
+    view: &dyn StateReader,
+    key: &ObjectKey,
+    condition: &ObjectCondition,
+) -> Result<(), MetadataError> {
     if *condition == ObjectCondition::default() {
         return Ok(());
     }
 
-    let needs_object = condition.if_match.is_some() || condition.size.is_some() || condition.modified_second.is_some();
+    let needs_object = condition.if_match.is_some()
+        || condition.size.is_some()
+        || condition.modified_second.is_some();
     match current(view, key)? {
         Some(object) => Ok(object.check(condition)?),
         None if needs_object => Err(Refusal::NotFound.into()),

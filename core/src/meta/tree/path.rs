@@ -46,14 +46,22 @@ fn child(
 }
 
 /// Returns the directory with this name in the directory `parent`, if there is one.
-pub fn directory_in(view: &dyn StateReader, parent: InodeId, component: &[u8]) -> Result<Option<InodeId>, StateError> {
+pub fn directory_in(
+    view: &dyn StateReader,
+    parent: InodeId,
+    component: &[u8],
+) -> Result<Option<InodeId>, StateError> {
     Ok(child(view, parent, component, true)?.map(EntryTarget::inode))
 }
 
 /// Returns the directory at `path` below `start`, if it exists.
 ///
 /// The path must be empty or end with a slash.
-pub fn directory_at(view: &dyn StateReader, start: InodeId, path: &[u8]) -> Result<Option<InodeId>, StateError> {
+pub fn directory_at(
+    view: &dyn StateReader,
+    start: InodeId,
+    path: &[u8],
+) -> Result<Option<InodeId>, StateError> {
     let mut directory = start;
     for component in path.split_inclusive(|byte| *byte == b'/') {
         let component = component.strip_suffix(b"/").unwrap_or(component);
@@ -89,8 +97,13 @@ pub fn check_start(view: &dyn StateReader, start: InodeId) -> Result<(), Metadat
 }
 
 /// Fails if `component` is the reserved name under which a snapshot root shows snapshots.
-pub fn check_writable(view: &dyn StateReader, directory: InodeId, component: &[u8]) -> Result<(), MetadataError> {
-    let is_reserved = component == SNAPSHOTS_DIRECTORY.as_bytes() && past::is_root(&inodes::referred(view, directory)?);
+pub fn check_writable(
+    view: &dyn StateReader,
+    directory: InodeId,
+    component: &[u8],
+) -> Result<(), MetadataError> {
+    let is_reserved = component == SNAPSHOTS_DIRECTORY.as_bytes()
+        && past::is_root(&inodes::referred(view, directory)?);
     if is_reserved { Err(SnapshotRefusal::ReadOnly.into()) } else { Ok(()) }
 }
 
@@ -105,8 +118,13 @@ pub fn look(view: &dyn StateReader, path: &FilePath) -> Result<NameLookup, Metad
     for component in components {
         match directory_in(view, directory, component)? {
             Some(inner) => directory = inner,
-            None if child(view, directory, component, false)?.is_some() => return Ok(NameLookup::BelowFile),
-            None => return check_writable(view, directory, component).map(|()| NameLookup::Free(directory)),
+            None if child(view, directory, component, false)?.is_some() => {
+                return Ok(NameLookup::BelowFile);
+            }
+            None => {
+                return check_writable(view, directory, component)
+                    .map(|()| NameLookup::Free(directory));
+            }
         }
     }
 
@@ -123,14 +141,17 @@ pub fn look(view: &dyn StateReader, path: &FilePath) -> Result<NameLookup, Metad
 
 /// Returns the link and target of an existing path.
 ///
-/// Fails with [`Refusal::NotFound`] if the path does not exist, or leads to an inode other than `expected`.
+/// Fails with [`Refusal::NotFound`] if the path does not exist, or leads to an inode other than
+/// `expected`.
 pub fn existing(
     view: &dyn StateReader,
     path: &FilePath,
     expected: Option<InodeId>,
 ) -> Result<(Link, EntryTarget), MetadataError> {
     match look(view, path)? {
-        NameLookup::Found(link, target) if expected.is_none_or(|expected| expected == target.inode()) => {
+        NameLookup::Found(link, target)
+            if expected.is_none_or(|expected| expected == target.inode()) =>
+        {
             Ok((link, target))
         }
         _ => Err(Refusal::NotFound.into()),
@@ -140,7 +161,10 @@ pub fn existing(
 /// Returns the deepest existing parent of a file path, and the file at that path, if any.
 ///
 /// Fails if the path names a directory, or if one of its parent components is a file.
-pub fn occupant(view: &dyn StateReader, path: &FilePath) -> Result<(InodeId, Option<InodeId>), MetadataError> {
+pub fn occupant(
+    view: &dyn StateReader,
+    path: &FilePath,
+) -> Result<(InodeId, Option<InodeId>), MetadataError> {
     match look(view, path)? {
         NameLookup::Free(directory) => Ok((directory, None)),
         NameLookup::Found(link, EntryTarget::File(file)) => Ok((link.directory, Some(file))),
@@ -172,7 +196,8 @@ pub fn resolve(
 
 /// Returns the inode `id` itself if it is a directory, and otherwise its parent.
 ///
-/// `id` and `record` are the result of resolving `target`. Fails with [`Refusal::NotFound`] for a file without a name.
+/// `id` and `record` are the result of resolving `target`. Fails with [`Refusal::NotFound`] for a
+/// file without a name.
 pub fn nearest_directory(
     view: &dyn StateReader,
     target: &FileTarget,
@@ -211,7 +236,10 @@ pub fn find_above<T>(
 }
 
 /// Scans a directory's entries from `start`. Subdirectory names end with a slash.
-pub fn entries_from(directory: InodeId, start: Bound<NameBytes>) -> RowScan<(InodeId, NameBytes), EntryTarget> {
+pub fn entries_from(
+    directory: InodeId,
+    start: Bound<NameBytes>,
+) -> RowScan<(InodeId, NameBytes), EntryTarget> {
     let start = start.map(|name| (directory, name));
     let end = match directory.0.checked_add(1) {
         Some(next_id) => Bound::Excluded((InodeId(next_id), NameBytes::default())),

@@ -1,6 +1,8 @@
 //! Verifies the usage totals of directories for `fsck`.
 //!
-//! A directory's totals must equal the usage of its files plus the totals of its subdirectories. That rule involves only one directory's entries, so the check works while other directories change.
+//! A directory's totals must equal the usage of its files plus the totals of its subdirectories.
+//! That rule involves only one directory's entries, so the check works while other directories
+//! change.
 
 use crate::id::InodeId;
 use crate::limit::RECOUNTED_ENTRIES_MAX;
@@ -16,7 +18,10 @@ use crate::wire::metadata::{CheckUsage, CheckedUsage, UsageCursor};
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn check_usage(view: &dyn StateReader, request: &CheckUsage) -> Result<CheckedUsage, StateError> {
+pub fn check_usage(
+    view: &dyn StateReader,
+    request: &CheckUsage,
+) -> Result<CheckedUsage, StateError> {
     let mut wrong = Vec::new();
     let mut current = request.from.clone();
     let after = current.as_ref().map(|cursor| (cursor.directory, cursor.after.clone()));
@@ -72,13 +77,19 @@ fn has_wrong_totals(cursor: &UsageCursor) -> bool {
     cursor.recorded.is_some_and(|(totals, _)| totals != cursor.counted)
 }
 
-fn has_totals_without_entries(view: &dyn StateReader, directory: InodeId) -> Result<bool, StateError> {
+fn has_totals_without_entries(
+    view: &dyn StateReader,
+    directory: InodeId,
+) -> Result<bool, StateError> {
     let (_, state) = inodes::referred_directory(view, directory)?;
     Ok(state.entries == 0 && USAGE.contains(view, directory)?)
 }
 
 /// Returns a directory's stored totals and its ctime, or `None` if it no longer exists.
-fn recorded_totals(view: &dyn StateReader, directory: InodeId) -> Result<Option<([u64; 6], FileTime)>, StateError> {
+fn recorded_totals(
+    view: &dyn StateReader,
+    directory: InodeId,
+) -> Result<Option<([u64; 6], FileTime)>, StateError> {
     let totals = packed_totals(usage::of_tree(view, directory)?);
     Ok(inodes::get(view, directory)?.map(|record| (totals, record.changed)))
 }
@@ -93,7 +104,9 @@ fn entry_usage(
     target: EntryTarget,
 ) -> Result<TreeUsage, StateError> {
     let record = inodes::referred(view, target.inode())?;
-    let is_first = record.first_link().is_some_and(|first| first.directory == directory && first.component == *name);
+    let is_first = record
+        .first_link()
+        .is_some_and(|first| first.directory == directory && first.component == *name);
 
     Ok(match target {
         EntryTarget::Directory(inner) => usage::of_inode(&record) + usage::of_tree(view, inner)?,
@@ -107,5 +120,6 @@ fn entry_usage(
 /// There are seven totals, so stored and unused bytes share the last number.
 fn packed_totals(usage: TreeUsage) -> [u64; 6] {
     let TreeUsage { files, directories, marked, linked, bytes, stored_bytes, unused_bytes } = usage;
-    [files, directories, marked, linked, bytes, stored_bytes.wrapping_add(*unused_bytes << 32)].map(|sum| sum as u64)
+    [files, directories, marked, linked, bytes, stored_bytes.wrapping_add(*unused_bytes << 32)]
+        .map(|sum| sum as u64)
 }

@@ -1,23 +1,30 @@
 //! Removes names from the directory tree.
 //!
-//! A removed name goes to the trash, and the inode follows when it loses its last name. In a bucket with versioning, the file becomes an older version instead, whichever request removes its name.
+//! A removed name goes to the trash, and the inode follows when it loses its last name. In a bucket
+//! with versioning, the file becomes an older version instead, whichever request removes its name.
 
 use super::{entries, path, versioning};
 use crate::format::Behaviour;
 use crate::id::InodeId;
 use crate::limit::DELETED_FILES_MAX;
 use crate::meta::inode::{bucket, description, inodes, mark, trash, usage};
-use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashOrigin, TrashRecord};
+use crate::meta::record::{
+    EntryTarget, InodePlace, InodeRecord, Link, Retention, TrashItem, TrashOrigin, TrashRecord,
+};
 use crate::meta::state::{INODES, LINKS, QuotaAllowance, Transaction};
 use crate::meta::table::MetadataError;
 use crate::model::SnapshotRefusal;
-use crate::model::{BucketRefusal, DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason};
+use crate::model::{
+    BucketRefusal, DeleteFile, DeleteFiles, FileAttributes, FileInfo, Parents, RemovalReason,
+};
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
 
 /// Removes one name of a file, and returns the metadata of the file afterwards.
 pub fn delete(tx: &mut Transaction<'_>, request: &DeleteFile) -> Result<FileInfo, MetadataError> {
-    let (link, target @ EntryTarget::File(file)) = path::existing(&tx.state, &request.path, request.expected)? else {
+    let (link, target @ EntryTarget::File(file)) =
+        path::existing(&tx.state, &request.path, request.expected)?
+    else {
         return Err(Refusal::NotFound.into());
     };
 
@@ -30,7 +37,10 @@ pub fn delete(tx: &mut Transaction<'_>, request: &DeleteFile) -> Result<FileInfo
 }
 
 /// Deletes several files, and returns for each whether it still existed.
-pub fn delete_listed(tx: &mut Transaction<'_>, request: &DeleteFiles) -> Result<Vec<bool>, MetadataError> {
+pub fn delete_listed(
+    tx: &mut Transaction<'_>,
+    request: &DeleteFiles,
+) -> Result<Vec<bool>, MetadataError> {
     if request.files.len() > DELETED_FILES_MAX {
         return Err(Refusal::Malformed.into());
     }
@@ -39,8 +49,11 @@ pub fn delete_listed(tx: &mut Transaction<'_>, request: &DeleteFiles) -> Result<
     for file in &request.files {
         match delete(tx, file) {
             Ok(_) => outcomes.push(true),
-            // It is safe to continue, because `delete` returns these refusals before it changes anything.
-            Err(MetadataError::Refused(Refusal::NotFound | Refusal::DirectoryGone)) => outcomes.push(false),
+            // It is safe to continue, because `delete` returns these refusals before it changes
+            // anything.
+            Err(MetadataError::Refused(Refusal::NotFound | Refusal::DirectoryGone)) => {
+                outcomes.push(false)
+            }
             Err(error) => return Err(error),
         }
     }
@@ -50,7 +63,8 @@ pub fn delete_listed(tx: &mut Transaction<'_>, request: &DeleteFiles) -> Result<
 
 /// Removes a name, and returns the updated inode.
 ///
-/// A directory must be empty. A bucket with versioning keeps the file, and gets a delete marker unless another file takes the name.
+/// A directory must be empty. A bucket with versioning keeps the file, and gets a delete marker
+/// unless another file takes the name.
 pub fn unlink(
     tx: &mut Transaction<'_>,
     link: &Link,
@@ -60,7 +74,11 @@ pub fn unlink(
 ) -> Result<InodeRecord, MetadataError> {
     let id = target.inode();
     let record = inodes::referred(&tx.state, target.inode())?;
-    let bucket = if record.version().is_some() { bucket::versioned_above(tx, link.directory)? } else { None };
+    let bucket = if record.version().is_some() {
+        bucket::versioned_above(tx, link.directory)?
+    } else {
+        None
+    };
     let Some(bucket) = bucket else { return discard(tx, link, target, record, reason, parents) };
 
     let name = description::whole_name(&tx.state, link)?;
@@ -69,10 +87,14 @@ pub fn unlink(
 
     let record = match &key {
         Some(key) if versioning::keeps(&bucket, &record) => {
-            // Add a trash item only so that `undelete` lists the name. The version stays when the item expires.
+            // Add a trash item only so that `undelete` lists the name. The version stays when the
+            // item expires.
             if tx.has(Behaviour::RestoresVersions) {
                 let origin = Some(TrashOrigin { name, reason, operation: tx.request.operation });
-                let item = TrashRecord { origin, ..TrashRecord::new(TrashItem::Entry(target), marked.clone()) };
+                let item = TrashRecord {
+                    origin,
+                    ..TrashRecord::new(TrashItem::Entry(target), marked.clone())
+                };
                 trash::add(tx, Retention::Grace, &item);
             }
 
@@ -107,8 +129,11 @@ pub fn discard(
     }
 
     let id = target.inode();
-    let origin =
-        TrashOrigin { name: description::whole_name(&tx.state, link)?, reason, operation: tx.request.operation };
+    let origin = TrashOrigin {
+        name: description::whole_name(&tx.state, link)?,
+        reason,
+        operation: tx.request.operation,
+    };
     let item = TrashRecord::new(TrashItem::Entry(target), mark::above(&tx.state, link.directory)?);
     let key = trash::add(tx, Retention::Grace, &TrashRecord { origin: Some(origin), ..item });
     entries::remove(tx, link, target, parents)?;
@@ -132,7 +157,8 @@ pub fn discard(
 /// Takes one of a file's hard links out of the link table, to make it the first link.
 fn take_next_link(tx: &mut Transaction<'_>, id: InodeId) -> Result<Link, MetadataError> {
     let key = LINKS.range((id, InodeId(0), NameBytes::default())..).keys(&tx.state, 1)?.pop();
-    let (_, directory, component) = key.filter(|(inode, ..)| *inode == id).ok_or_else(|| INODES.damaged(id))?;
+    let (_, directory, component) =
+        key.filter(|(inode, ..)| *inode == id).ok_or_else(|| INODES.damaged(id))?;
 
     let link = Link { directory, component };
     usage::remove_link(tx, id, link.clone());
@@ -150,8 +176,10 @@ pub fn prune(tx: &mut Transaction<'_>, mut directory: InodeId) -> Result<(), Met
 
         let target = EntryTarget::Directory(directory);
         let FileAttributes { mode, owner, .. } = record.attributes;
-        let has_own_attributes =
-            mode.is_some() || owner.is_some() || state.redundancy.is_some() || !record.extended.0.is_empty();
+        let has_own_attributes = mode.is_some()
+            || owner.is_some()
+            || state.redundancy.is_some()
+            || !record.extended.0.is_empty();
         if has_own_attributes {
             unlink(tx, link, target, RemovalReason::Deleted, Parents::Implicit)?;
         } else {

@@ -9,7 +9,9 @@ use crate::meta::inode::{bucket, description, fence, inodes, mark, usage};
 use crate::meta::record::{EntryTarget, InodePlace, InodeRecord, Link};
 use crate::meta::state::Transaction;
 use crate::meta::table::MetadataError;
-use crate::model::{BucketRefusal, ExchangeNames, FilePath, ListEntry, MoveName, MovedName, RemovalReason};
+use crate::model::{
+    BucketRefusal, ExchangeNames, FilePath, ListEntry, MoveName, MovedName, RemovalReason,
+};
 use crate::refusal::Refusal;
 use std::mem::discriminant;
 
@@ -32,7 +34,9 @@ pub fn move_name(tx: &mut Transaction<'_>, request: &MoveName) -> Result<MovedNa
         Some((_, target)) if !replaces || discriminant(&target) != discriminant(&source) => {
             return Err(Refusal::NameExists.into());
         }
-        Some((_, target)) if target == source => return Ok(move_reply(id, to, inodes::referred(&tx.state, id)?)),
+        Some((_, target)) if target == source => {
+            return Ok(move_reply(id, to, inodes::referred(&tx.state, id)?));
+        }
         Some((link, target)) => {
             removal::unlink(tx, &link, target, RemovalReason::Replaced, to.parents)?;
         }
@@ -50,9 +54,13 @@ pub fn move_name(tx: &mut Transaction<'_>, request: &MoveName) -> Result<MovedNa
 }
 
 /// Swaps two names.
-pub fn exchange(tx: &mut Transaction<'_>, request: &ExchangeNames) -> Result<[ListEntry; 2], MetadataError> {
+pub fn exchange(
+    tx: &mut Transaction<'_>,
+    request: &ExchangeNames,
+) -> Result<[ListEntry; 2], MetadataError> {
     let ExchangeNames { paths, expected } = request;
-    let existing = |side: usize| path::existing(&tx.state, &paths[side], expected.map(|inodes| inodes[side]));
+    let existing =
+        |side: usize| path::existing(&tx.state, &paths[side], expected.map(|inodes| inodes[side]));
     let (first_link, first) = existing(0)?;
     let (second_link, second) = existing(1)?;
 
@@ -70,15 +78,22 @@ pub fn exchange(tx: &mut Transaction<'_>, request: &ExchangeNames) -> Result<[Li
     }
 
     let describe = |id, path: &FilePath| {
-        inodes::referred(&tx.state, id).map(|record| description::entry(id, path.name.clone(), record))
+        inodes::referred(&tx.state, id)
+            .map(|record| description::entry(id, path.name.clone(), record))
     };
     Ok([describe(second.inode(), &paths[0])?, describe(first.inode(), &paths[1])?])
 }
 
 /// Refuses to move a directory into itself or into one of its descendants.
-fn check_outside(tx: &Transaction<'_>, directory: InodeId, moved: EntryTarget) -> Result<(), MetadataError> {
+fn check_outside(
+    tx: &Transaction<'_>,
+    directory: InodeId,
+    moved: EntryTarget,
+) -> Result<(), MetadataError> {
     let EntryTarget::Directory(id) = moved else { return Ok(()) };
-    let is_inside = path::find_above(&tx.state, directory, |ancestor, _| (ancestor == id).then_some(()))?.is_some();
+    let is_inside =
+        path::find_above(&tx.state, directory, |ancestor, _| (ancestor == id).then_some(()))?
+            .is_some();
     if is_inside { Err(Refusal::MoveIntoItself.into()) } else { Ok(()) }
 }
 

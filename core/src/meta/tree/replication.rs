@@ -29,7 +29,11 @@ pub fn inherited(view: &dyn StateReader, directory: InodeId) -> Result<u8, Metad
 }
 
 /// Validates a requested replication factor, or returns `default` if there is none.
-pub fn allowed(view: &dyn StateReader, factor: Option<u8>, default: u8) -> Result<u8, MetadataError> {
+pub fn allowed(
+    view: &dyn StateReader,
+    factor: Option<u8>,
+    default: u8,
+) -> Result<u8, MetadataError> {
     // Always allow the default, even if too few storage nodes have registered for it.
     let Some(factor) = factor.filter(|factor| *factor != default) else { return Ok(default) };
 
@@ -37,23 +41,37 @@ pub fn allowed(view: &dyn StateReader, factor: Option<u8>, default: u8) -> Resul
     match factor {
         0 => Err(Refusal::Malformed.into()),
         _ if factor <= REPLICATION_MAX && u64::from(factor) <= nodes => Ok(factor),
-        _ => Err(Refusal::TooManyCopies { asked: factor, nodes: u32::try_from(nodes).unwrap_or(u32::MAX) }.into()),
+        _ => Err(Refusal::TooManyCopies {
+            asked: factor,
+            nodes: u32::try_from(nodes).unwrap_or(u32::MAX),
+        }
+        .into()),
     }
 }
 
 /// Returns the replication factor of a file, or of new files below a directory.
 ///
 /// # Errors
-/// [`Refusal::NotFound`] if there is no such file or directory. Also fails if the state cannot be read.
-pub fn show_replication(view: &dyn StateReader, target: &FileTarget) -> Result<Replication, MetadataError> {
+/// [`Refusal::NotFound`] if there is no such file or directory. Also fails if the state cannot be
+/// read.
+pub fn show_replication(
+    view: &dyn StateReader,
+    target: &FileTarget,
+) -> Result<Replication, MetadataError> {
     let (id, _, record) = path::resolve(view, None, target)?;
     of_inode(view, id, &record)
 }
 
 /// Like [`show_replication`], for an inode that the caller has already read.
-pub fn of_inode(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<Replication, MetadataError> {
+pub fn of_inode(
+    view: &dyn StateReader,
+    id: InodeId,
+    record: &InodeRecord,
+) -> Result<Replication, MetadataError> {
     Ok(match record.body {
-        InodeBody::File(_, redundancy) => Replication { copies: redundancy.copies(), is_directory: false },
+        InodeBody::File(_, redundancy) => {
+            Replication { copies: redundancy.copies(), is_directory: false }
+        }
         InodeBody::Directory(_) => Replication { copies: inherited(view, id)?, is_directory: true },
     })
 }
@@ -61,11 +79,15 @@ pub fn of_inode(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Re
 /// Changes the replication factor of a file or directory.
 ///
 /// Repair creates or deletes the replicas later.
-pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<ChangedReplication, MetadataError> {
+pub fn set(
+    tx: &mut Transaction<'_>,
+    request: &SetReplication,
+) -> Result<ChangedReplication, MetadataError> {
     let (id, _, mut record) = path::resolve(&tx.state, Some(tx.counters.time), &request.target)?;
     let directory = path::nearest_directory(&tx.state, &request.target, id, &record)?;
     let before = of_inode(&tx.state, id, &record)?.copies;
-    let new_redundancy = Redundancy::Copies(allowed(&tx.state, request.copies, inherited(&tx.state, directory)?)?);
+    let new_redundancy =
+        Redundancy::Copies(allowed(&tx.state, request.copies, inherited(&tx.state, directory)?)?);
 
     // An object lock forbids lowering the factor.
     if new_redundancy.copies() < before {
@@ -94,12 +116,16 @@ pub fn set(tx: &mut Transaction<'_>, request: &SetReplication) -> Result<Changed
 }
 
 /// Returns the blobs that a version uses. Fails if they are too many for one log entry.
-pub fn blobs_of(view: &dyn StateReader, version: &VersionRecord) -> Result<Vec<BlobNumber>, MetadataError> {
+pub fn blobs_of(
+    view: &dyn StateReader,
+    version: &VersionRecord,
+) -> Result<Vec<BlobNumber>, MetadataError> {
     if let VersionLayout::Whole(blob) = version.layout {
         return Ok(vec![blob]);
     }
 
-    let shares = SHARES.range((version.created, BlobNumber(0))..=(version.created, BlobNumber(u64::MAX)));
+    let shares =
+        SHARES.range((version.created, BlobNumber(0))..=(version.created, BlobNumber(u64::MAX)));
     let shares = shares.keys(view, REPLICATED_GROUPS_MAX as usize + 1)?;
     if shares.len() as u64 > REPLICATED_GROUPS_MAX {
         return Err(Refusal::TooLarge.into());
@@ -121,7 +147,8 @@ fn adjust_blob(
     let record = BLOBS.referred(&tx.state, blob)?;
 
     // Ignore this file's old versions. Otherwise the factor could not fall until they expire.
-    let copies_for_others = need::asked_copies(&tx.state, blob, &record, u8::MAX, |user| user.inode != file)?;
+    let copies_for_others =
+        need::asked_copies(&tx.state, blob, &record, u8::MAX, |user| user.inode != file)?;
     let copies = redundancy.copies().max(copies_for_others);
 
     if copies == record.copies() {

@@ -8,13 +8,16 @@ use crate::limit::LIST_PAGE_MAX;
 use crate::meta::inode::quota::ApplyingQuota;
 use crate::meta::inode::usage::{self, QuotaUsage};
 use crate::meta::inode::{account, description, inodes, mark, quota};
-use crate::meta::record::{Amount, Charges, EntryTarget, InodeRecord, MarkedDirectories, saturated};
+use crate::meta::record::{
+    Amount, Charges, EntryTarget, InodeRecord, MarkedDirectories, saturated,
+};
 use crate::meta::state::{ACCOUNTS, ENTRIES, QUOTAS, SUBDIRECTORIES};
 use crate::meta::table::{MetadataError, PageBudget, StateError, StateReader};
 use crate::model::EventPlace;
 use crate::name::NameBytes;
 use crate::wire::metadata::{
-    ListQuotas, ListUsage, QuotaAmount, QuotaInfo, QuotaPage, ShowUsage, TargetUsage, UnnamedUsage, Usage, UsagePage,
+    ListQuotas, ListUsage, QuotaAmount, QuotaInfo, QuotaPage, ShowUsage, TargetUsage, UnnamedUsage,
+    Usage, UsagePage,
 };
 use std::collections::{BTreeSet, BinaryHeap};
 
@@ -36,9 +39,15 @@ pub struct WriteLimits {
 ///
 /// # Errors
 /// [`NotFound`](crate::refusal::Refusal::NotFound) if there is no such directory or file.
-pub fn show_usage(view: &dyn StateReader, request: &ShowUsage) -> Result<TargetUsage, MetadataError> {
+pub fn show_usage(
+    view: &dyn StateReader,
+    request: &ShowUsage,
+) -> Result<TargetUsage, MetadataError> {
     let (id, _, record) = path::resolve(view, None, &request.target)?;
-    Ok(TargetUsage { usage: of_inode(view, id, &record)?, quotas: quotas_above(view, id, &record)? })
+    Ok(TargetUsage {
+        usage: of_inode(view, id, &record)?,
+        quotas: quotas_above(view, id, &record)?,
+    })
 }
 
 /// Returns one page of the directories in a directory, with their usage.
@@ -56,7 +65,8 @@ pub fn list_usage(view: &dyn StateReader, request: &ListUsage) -> Result<UsagePa
 
     while let Some((key @ (_, id), ())) = rows.next(view)? {
         let record = inodes::referred(view, id)?;
-        let name = record.first_link().ok_or_else(|| SUBDIRECTORIES.damaged(key))?.component.clone();
+        let name =
+            record.first_link().ok_or_else(|| SUBDIRECTORIES.damaged(key))?.component.clone();
         if !budget.take(name.len()) {
             page.more = true;
             break;
@@ -77,7 +87,8 @@ pub fn list_quotas(
     is_shown: impl Fn(InodeId) -> Result<bool, StateError>,
 ) -> Result<QuotaPage, StateError> {
     // A directory can have its own quota, count towards a user's quota, or both.
-    let mut ids = BTreeSet::from_iter(QUOTAS.range(..).after_key(request.after).keys(view, LIST_PAGE_MAX)?);
+    let mut ids =
+        BTreeSet::from_iter(QUOTAS.range(..).after_key(request.after).keys(view, LIST_PAGE_MAX)?);
     ids.extend(ACCOUNTS.range(..).after_key(request.after).keys(view, LIST_PAGE_MAX)?);
 
     let mut quotas = Vec::new();
@@ -99,14 +110,20 @@ pub fn list_quotas(
 }
 
 /// Returns the quotas that a listing shows for one directory.
-fn quotas_listed_at(view: &dyn StateReader, directory: InodeId) -> Result<Vec<QuotaInfo>, StateError> {
+fn quotas_listed_at(
+    view: &dyn StateReader,
+    directory: InodeId,
+) -> Result<Vec<QuotaInfo>, StateError> {
     let mut infos = Vec::new();
 
     for quota in quota::of_marked(view, &MarkedDirectories(vec![directory]))? {
         // List a user's quota only once, at the oldest of the user's directories.
         let mut has_older_directory = false;
         if let Some(user) = &quota.user {
-            for older in account::directories(view, user)?.into_iter().take_while(|other| *other != directory) {
+            for older in account::directories(view, user)?
+                .into_iter()
+                .take_while(|other| *other != directory)
+            {
                 has_older_directory |= account::is_linked(view, older)?;
             }
         }
@@ -134,7 +151,10 @@ pub fn root_quota(view: &dyn StateReader) -> Result<Option<QuotaInfo>, StateErro
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn wasteful_files(view: &dyn StateReader, quota: &QuotaInfo) -> Result<Vec<EventPlace>, StateError> {
+pub fn wasteful_files(
+    view: &dyn StateReader,
+    quota: &QuotaInfo,
+) -> Result<Vec<EventPlace>, StateError> {
     let roots = match quota.user.as_ref() {
         Some(user) => account::directories(view, user)?,
         None => vec![quota.inode],
@@ -147,8 +167,9 @@ pub fn wasteful_files(view: &dyn StateReader, quota: &QuotaInfo) -> Result<Vec<E
     while entry_budget > 0
         && let Some((_, directory)) = directories.pop()
     {
-        let entries =
-            ENTRIES.range((directory, NameBytes::default())..(InodeId(directory.0 + 1), NameBytes::default()));
+        let entries = ENTRIES.range(
+            (directory, NameBytes::default())..(InodeId(directory.0 + 1), NameBytes::default()),
+        );
         for (_, target) in entries.rows(view, entry_budget)? {
             entry_budget -= 1;
             match target {
@@ -166,7 +187,9 @@ pub fn wasteful_files(view: &dyn StateReader, quota: &QuotaInfo) -> Result<Vec<E
     }
 
     let mut places = Vec::new();
-    for (_, id) in files.into_iter().rev().take_while(|(bytes, _)| *bytes > 0).take(WASTEFUL_FILES_MAX) {
+    for (_, id) in
+        files.into_iter().rev().take_while(|(bytes, _)| *bytes > 0).take(WASTEFUL_FILES_MAX)
+    {
         let name = description::name_of(view, id, &inodes::referred(view, id)?)?;
         places.push(EventPlace::new(id, name.as_bytes()));
     }
@@ -177,15 +200,26 @@ pub fn wasteful_files(view: &dyn StateReader, quota: &QuotaInfo) -> Result<Vec<E
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn write_limits(view: &dyn StateReader, id: InodeId) -> Result<Option<WriteLimits>, MetadataError> {
+pub fn write_limits(
+    view: &dyn StateReader,
+    id: InodeId,
+) -> Result<Option<WriteLimits>, MetadataError> {
     let Some(record) = inodes::get(view, id)? else { return Ok(None) };
     let copies = replication::of_inode(view, id, &record)?.copies;
     Ok(Some(WriteLimits { quotas: quotas_above(view, id, &record)?, copies }))
 }
 
 /// Returns the usage of a file, or of the whole tree below a directory.
-fn of_inode(view: &dyn StateReader, inode: InodeId, record: &InodeRecord) -> Result<Usage, StateError> {
-    let sums = if record.directory().is_some() { usage::of_tree(view, inode)? } else { usage::of_inode(record) };
+fn of_inode(
+    view: &dyn StateReader,
+    inode: InodeId,
+    record: &InodeRecord,
+) -> Result<Usage, StateError> {
+    let sums = if record.directory().is_some() {
+        usage::of_tree(view, inode)?
+    } else {
+        usage::of_inode(record)
+    };
 
     // Only marked directories track bytes that have no name in the tree.
     let charges = if record.is_marked() { Some(usage::charges(view, inode)?) } else { None };
@@ -208,7 +242,11 @@ fn of_inode(view: &dyn StateReader, inode: InodeId, record: &InodeRecord) -> Res
 }
 
 /// Returns the quotas that apply to an inode, nearest first, up to one page.
-fn quotas_above(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Result<Vec<QuotaInfo>, StateError> {
+fn quotas_above(
+    view: &dyn StateReader,
+    id: InodeId,
+    record: &InodeRecord,
+) -> Result<Vec<QuotaInfo>, StateError> {
     let mut quotas = Vec::new();
     let mut budget = PageBudget::new(u32::MAX);
 
@@ -224,13 +262,17 @@ fn quotas_above(view: &dyn StateReader, id: InodeId, record: &InodeRecord) -> Re
 }
 
 /// Describes a quota and its current usage for a reply.
-fn describe(view: &dyn StateReader, applying_quota: ApplyingQuota) -> Result<QuotaInfo, StateError> {
+fn describe(
+    view: &dyn StateReader,
+    applying_quota: ApplyingQuota,
+) -> Result<QuotaInfo, StateError> {
     let QuotaUsage { used, reserved, unused_bytes } = applying_quota.usage(view)?;
     let ApplyingQuota { directory: inode, quota, user } = applying_quota;
     let directory = quota::directory_name(view, inode)?;
     let charges = usage::charges(view, inode)?;
 
-    let to_wire = |Amount { bytes, files }| QuotaAmount { bytes: saturated(bytes), files: saturated(files) };
+    let to_wire =
+        |Amount { bytes, files }| QuotaAmount { bytes: saturated(bytes), files: saturated(files) };
     Ok(QuotaInfo {
         inode,
         directory,

@@ -1,18 +1,22 @@
 //! Keeps the older versions and the delete markers of a bucket with versioning.
 //!
-//! The current version of a key is the file at that path. All other versions are rows in `KEPT_VERSIONS`, with lower commit numbers. If no file is at the path, the newest row is a delete marker. A key has at most one null version.
+//! The current version of a key is the file at that path. All other versions are rows in
+//! `KEPT_VERSIONS`, with lower commit numbers. If no file is at the path, the newest row is a
+//! delete marker. A key has at most one null version.
 
 use super::entries;
 use crate::format::Behaviour;
 use crate::id::{CommitNumber, InodeId};
 use crate::meta::inode::{bucket, description, inodes, kept_index, mark, retention, trash, usage};
 use crate::meta::record::{
-    EntryTarget, InodeBody, InodePlace, InodeRecord, KeptAs, KeptItem, KeptVersion, MarkedDirectories, Retention,
-    TrashItem, TrashOrigin, TrashRecord,
+    EntryTarget, InodeBody, InodePlace, InodeRecord, KeptAs, KeptItem, KeptVersion,
+    MarkedDirectories, Retention, TrashItem, TrashOrigin, TrashRecord,
 };
 use crate::meta::state::{INODES, KEPT_VERSIONS, NULL_VERSIONS, Transaction};
 use crate::meta::table::{MetadataError, StateError, StateReader};
-use crate::model::{BucketInfo, FilePath, FileType, ObjectKey, ObjectVersion, RemovalReason, Versioning};
+use crate::model::{
+    BucketInfo, FilePath, FileType, ObjectKey, ObjectVersion, RemovalReason, Versioning,
+};
 use crate::name::FileName;
 use std::cmp::Reverse;
 
@@ -34,14 +38,22 @@ pub fn key_of(bucket: &BucketInfo, name: &FileName, file_type: FileType) -> Opti
 }
 
 /// Returns up to `limit` older versions and delete markers of a key, newest first.
-pub fn latest(view: &dyn StateReader, key: &ObjectKey, limit: usize) -> Result<Vec<VersionRow>, StateError> {
+pub fn latest(
+    view: &dyn StateReader,
+    key: &ObjectKey,
+    limit: usize,
+) -> Result<Vec<VersionRow>, StateError> {
     let row_key = |number| (key.bucket, key.text(), Reverse(CommitNumber(number)));
     let rows = KEPT_VERSIONS.range(row_key(u64::MAX)..=row_key(0)).rows(view, limit)?;
     Ok(rows.into_iter().map(|((.., Reverse(number)), row)| (number, row)).collect())
 }
 
 /// Looks up an older version or delete marker by its version id.
-pub fn find(view: &dyn StateReader, key: &ObjectKey, version: ObjectVersion) -> Result<Option<VersionRow>, StateError> {
+pub fn find(
+    view: &dyn StateReader,
+    key: &ObjectKey,
+    version: ObjectVersion,
+) -> Result<Option<VersionRow>, StateError> {
     let number = match version {
         ObjectVersion::Id(number) => Some(number),
         ObjectVersion::Null => NULL_VERSIONS.get(view, (key.bucket, key.text()))?,
@@ -85,8 +97,13 @@ pub fn keep(
 
 /// Prepares a key that has no current version for a new one.
 ///
-/// Returns true if the new version gets an id. Otherwise it becomes the null version, and the previous null version is removed.
-pub fn begin(tx: &mut Transaction<'_>, bucket: &BucketInfo, key: &ObjectKey) -> Result<bool, MetadataError> {
+/// Returns true if the new version gets an id. Otherwise it becomes the null version, and the
+/// previous null version is removed.
+pub fn begin(
+    tx: &mut Transaction<'_>,
+    bucket: &BucketInfo,
+    key: &ObjectKey,
+) -> Result<bool, MetadataError> {
     let has_id = bucket.versioning == Versioning::Enabled;
     if !has_id && let Some(null) = find(&tx.state, key, ObjectVersion::Null)? {
         remove(tx, bucket, key, null, false)?;
@@ -105,7 +122,8 @@ pub fn add_marker(
     let number = tx.draw_commit();
     usage::charge_row(tx, &marked, 1);
 
-    let marker = KeptItem::Marker { created: tx.request.time, user: tx.request.user.clone(), marked };
+    let marker =
+        KeptItem::Marker { created: tx.request.time, user: tx.request.user.clone(), marked };
     insert(tx, key, number, !has_id, marker);
     Ok(())
 }
@@ -124,8 +142,16 @@ pub fn remove(
         KeptItem::Marker { marked, .. } => usage::charge_row(tx, marked, -1),
         KeptItem::File(id) => {
             retention::check_unlocked(tx, &inodes::referred(&tx.state, *id)?, bypasses_governance)?;
-            let name = bucket.name.directory().join(key.name.as_bytes()).map_err(|_| INODES.damaged(*id))?;
-            let origin = TrashOrigin { name, reason: RemovalReason::Deleted, operation: tx.request.operation };
+            let name = bucket
+                .name
+                .directory()
+                .join(key.name.as_bytes())
+                .map_err(|_| INODES.damaged(*id))?;
+            let origin = TrashOrigin {
+                name,
+                reason: RemovalReason::Deleted,
+                operation: tx.request.operation,
+            };
             discard(tx, *id, Some(origin))?;
         }
     }
@@ -138,7 +164,9 @@ pub fn remove(
 ///
 /// No file may be at the key's path.
 pub fn restore_latest(tx: &mut Transaction<'_>, key: &ObjectKey) -> Result<(), MetadataError> {
-    let Some(row @ (_, KeptVersion { item: KeptItem::File(id), .. })) = latest(&tx.state, key, 1)?.pop() else {
+    let Some(row @ (_, KeptVersion { item: KeptItem::File(id), .. })) =
+        latest(&tx.state, key, 1)?.pop()
+    else {
         return Ok(());
     };
 
@@ -152,7 +180,10 @@ pub fn restore_latest(tx: &mut Transaction<'_>, key: &ObjectKey) -> Result<(), M
         trash::take(tx, trash_key)?;
     }
 
-    let mut file = InodeRecord { place: InodePlace::Linked { first, count: 1 }, ..inodes::referred(&tx.state, id)? };
+    let mut file = InodeRecord {
+        place: InodePlace::Linked { first, count: 1 },
+        ..inodes::referred(&tx.state, id)?
+    };
     file.touch(tx.request.time);
     inodes::put(tx, id, &file)?;
     Ok(())
@@ -160,7 +191,8 @@ pub fn restore_latest(tx: &mut Transaction<'_>, key: &ObjectKey) -> Result<(), M
 
 /// Makes an older version current again by removing the delete markers that hide it.
 ///
-/// `path` must be free. Returns false, and changes nothing, unless `path` is the version's key and only delete markers are newer.
+/// `path` must be free. Returns false, and changes nothing, unless `path` is the version's key and
+/// only delete markers are newer.
 pub fn uncover(
     tx: &mut Transaction<'_>,
     id: InodeId,
@@ -169,7 +201,11 @@ pub fn uncover(
 ) -> Result<bool, MetadataError> {
     let InodePlace::Kept(marked) = &file.place else { return Ok(false) };
     let bucket = bucket::versioned_among(&tx.state, marked)?;
-    let start = description::whole_name_of(&tx.state, path.start, &inodes::referred(&tx.state, path.start)?)?;
+    let start = description::whole_name_of(
+        &tx.state,
+        path.start,
+        &inodes::referred(&tx.state, path.start)?,
+    )?;
     if !tx.has(Behaviour::RestoresVersions) {
         return Ok(false);
     }
@@ -188,8 +224,10 @@ pub fn uncover(
 
     // The version must be the first row after the leading delete markers.
     let rows = latest(&tx.state, &key, UNCOVERED_ROWS_MAX)?;
-    let marker_count = rows.iter().take_while(|(_, row)| matches!(row.item, KeptItem::Marker { .. })).count();
-    let is_newest_file = rows.get(marker_count).is_some_and(|(_, row)| row.item == KeptItem::File(id));
+    let marker_count =
+        rows.iter().take_while(|(_, row)| matches!(row.item, KeptItem::Marker { .. })).count();
+    let is_newest_file =
+        rows.get(marker_count).is_some_and(|(_, row)| row.item == KeptItem::File(id));
     if !is_newest_file {
         return Ok(false);
     }
@@ -204,9 +242,16 @@ pub fn uncover(
 /// Moves an older version, or a part of a multipart upload, to the trash.
 ///
 /// Without an `origin`, the file is purged and cannot be restored.
-pub fn discard(tx: &mut Transaction<'_>, id: InodeId, origin: Option<TrashOrigin>) -> Result<(), StateError> {
+pub fn discard(
+    tx: &mut Transaction<'_>,
+    id: InodeId,
+    origin: Option<TrashOrigin>,
+) -> Result<(), StateError> {
     let mut file = inodes::referred(&tx.state, id)?;
-    let item = TrashRecord::new(TrashItem::Entry(EntryTarget::File(id)), mark::of_inode(&tx.state, id, &file)?);
+    let item = TrashRecord::new(
+        TrashItem::Entry(EntryTarget::File(id)),
+        mark::of_inode(&tx.state, id, &file)?,
+    );
     let retention = if origin.is_some() { Retention::Grace } else { Retention::Purged };
 
     file.place = InodePlace::Trash(trash::add(tx, retention, &TrashRecord { origin, ..item }));
@@ -228,7 +273,13 @@ pub fn forget_version(file: &mut InodeRecord) {
 }
 
 /// Writes a version's row, and indexes it if it is the null version.
-fn insert(tx: &mut Transaction<'_>, key: &ObjectKey, number: CommitNumber, is_null: bool, item: KeptItem) {
+fn insert(
+    tx: &mut Transaction<'_>,
+    key: &ObjectKey,
+    number: CommitNumber,
+    is_null: bool,
+    item: KeptItem,
+) {
     if is_null {
         tx.put(NULL_VERSIONS, (key.bucket, key.text()), &number);
     }

@@ -1,6 +1,8 @@
 //! Expires objects, older versions and unfinished multipart uploads.
 //!
-//! The leader scans all multipart uploads, and the objects of buckets that have lifecycle rules. It lists the expired items in a log entry, and applying the entry checks each item again. Ages are measured in cluster time, excluding the time that recoveries skipped.
+//! The leader scans all multipart uploads, and the objects of buckets that have lifecycle rules. It
+//! lists the expired items in a log entry, and applying the entry checks each item again. Ages are
+//! measured in cluster time, excluding the time that recoveries skipped.
 
 use crate::id::{CommitNumber, InodeId};
 use crate::limit::{COMMAND_BYTES_MAX, LIFECYCLE_PAGE_MAX, MULTIPART_IDLE_DAYS};
@@ -15,7 +17,8 @@ use crate::meta::table::{MetadataError, StateError, StateReader};
 use crate::meta::tree::object::{self, FoundObject};
 use crate::meta::tree::{path, versioning};
 use crate::model::{
-    LifecycleRule, Multipart, MultipartId, ObjectExpiry, ObjectFilter, ObjectKey, ObjectVersion, TAG_ATTRIBUTE,
+    LifecycleRule, Multipart, MultipartId, ObjectExpiry, ObjectFilter, ObjectKey, ObjectVersion,
+    TAG_ATTRIBUTE,
 };
 use crate::name::NameBytes;
 use crate::refusal::Refusal;
@@ -88,7 +91,8 @@ impl LifecyclePass {
 
         let mut tx = Transaction::open(view)?;
         tx.advance(now);
-        let mut command = ExpireObjects { now: wall, bucket, versions: Vec::new(), uploads: Vec::new() };
+        let mut command =
+            ExpireObjects { now: wall, bucket, versions: Vec::new(), uploads: Vec::new() };
         let rules = Rules::read(&mut tx, &command)?;
 
         // Check all of the bucket's uploads first, and then its versions.
@@ -155,8 +159,11 @@ impl LifecyclePass {
                 key_bytes += name.len();
             }
 
-            let number = object.and_then(|object| object.row).map_or(CommitNumber(u64::MAX), |(number, _)| number);
-            self.version = Some(VersionCursor { bucket: command.bucket, key: name, commit: number });
+            let number = object
+                .and_then(|object| object.row)
+                .map_or(CommitNumber(u64::MAX), |(number, _)| number);
+            self.version =
+                Some(VersionCursor { bucket: command.bucket, key: name, commit: number });
             if key_bytes > KEY_BYTES_MAX {
                 break;
             }
@@ -175,7 +182,11 @@ pub fn expire(tx: &mut Transaction<'_>, command: &ExpireObjects) -> Result<(), M
     let bucket = bucket::existing(&tx.state, command.bucket)?;
     let rules = Rules::read(tx, command)?;
 
-    let mut keys = command.versions.iter().map(|(key, _)| key).chain(command.uploads.iter().map(|upload| &upload.key));
+    let mut keys = command
+        .versions
+        .iter()
+        .map(|(key, _)| key)
+        .chain(command.uploads.iter().map(|upload| &upload.key));
     if keys.any(|key| key.bucket != command.bucket) {
         return Err(Refusal::Malformed.into());
     }
@@ -183,12 +194,15 @@ pub fn expire(tx: &mut Transaction<'_>, command: &ExpireObjects) -> Result<(), M
     tx.usage.allowance = QuotaAllowance::Unlimited;
     for Multipart { key, id } in &command.uploads {
         let row = (key.bucket, key.text(), *id);
-        if let Some(record) = tx.get(MULTIPARTS, row.clone())?.filter(|record| rules.expires_upload(&row.1, record)) {
+        if let Some(record) =
+            tx.get(MULTIPARTS, row.clone())?.filter(|record| rules.expires_upload(&row.1, record))
+        {
             multipart::end(tx, row, &record)?;
         }
     }
 
-    // Delete the oldest versions first. A rule that keeps the newest versions of a key must still see all newer ones.
+    // Delete the oldest versions first. A rule that keeps the newest versions of a key must still
+    // see all newer ones.
     for (key, version) in command.versions.iter().rev() {
         let Some(object) = object::find(&tx.state, &bucket, key, Some(*version))? else { continue };
         if !rules.expires_version(tx, key, &object)? {
@@ -216,13 +230,19 @@ struct Rules {
 impl Rules {
     /// Reads the rules of the command's bucket.
     ///
-    /// Also sets the transaction's request time to the leader's clock, which object lock checks and new delete markers use.
+    /// Also sets the transaction's request time to the leader's clock, which object lock checks and
+    /// new delete markers use.
     fn read(tx: &mut Transaction<'_>, command: &ExpireObjects) -> Result<Rules, StateError> {
         tx.request.time = command.now.into();
 
-        let mut enabled = BUCKET_SETTINGS.get(&tx.state, command.bucket)?.unwrap_or_default().settings.lifecycle;
+        let mut enabled =
+            BUCKET_SETTINGS.get(&tx.state, command.bucket)?.unwrap_or_default().settings.lifecycle;
         enabled.retain(|rule| rule.is_enabled);
-        Ok(Rules { enabled, clock: RemovalGrace::read(&tx.state, tx.counters.time)?, now: command.now })
+        Ok(Rules {
+            enabled,
+            clock: RemovalGrace::read(&tx.state, tx.counters.time)?,
+            now: command.now,
+        })
     }
 
     fn is_older(&self, since: ClusterTime, days: u32) -> bool {
@@ -238,9 +258,12 @@ impl Rules {
 
     /// Returns true if a multipart upload has been idle for too long, or a rule aborts it.
     fn expires_upload(&self, key: &[u8], upload: &MultipartRecord) -> bool {
-        let rules = self.enabled.iter().filter(|rule| key.starts_with(rule.filter.prefix.as_bytes()));
+        let rules =
+            self.enabled.iter().filter(|rule| key.starts_with(rule.filter.prefix.as_bytes()));
         self.is_older(upload.progress, MULTIPART_IDLE_DAYS)
-            || rules.filter_map(|rule| rule.multipart_days).any(|days| self.is_older(upload.started_at, days))
+            || rules
+                .filter_map(|rule| rule.multipart_days)
+                .any(|days| self.is_older(upload.started_at, days))
     }
 
     /// Returns true if the rules expire this current version, older version or delete marker.
@@ -258,27 +281,41 @@ impl Rules {
             }
         }
 
-        let mut rules = self.enabled.iter().filter(|rule| matches_filter(&rule.filter, key, object));
+        let mut rules =
+            self.enabled.iter().filter(|rule| matches_filter(&rule.filter, key, object));
         let Some((number, row)) = &object.row else {
             // The object is the current version.
-            return Ok(object.since().is_some_and(|since| rules.any(|rule| self.has_expired(rule, since))));
+            return Ok(object
+                .since()
+                .is_some_and(|since| rules.any(|rule| self.has_expired(rule, since))));
         };
 
-        // If the latest version is a row, it is a delete marker. It expires only when it hides no other version.
+        // If the latest version is a row, it is a delete marker. It expires only when it hides no
+        // other version.
         if object.is_latest {
-            let is_due = rules.any(|rule| rule.removes_lone_markers || self.has_expired(rule, row.since));
+            let is_due =
+                rules.any(|rule| rule.removes_lone_markers || self.has_expired(rule, row.since));
             return Ok(is_due && versioning::latest(&tx.state, key, 2)?.len() == 1);
         }
 
         // An older version expires by age, unless it is one of the newest that the rules keep.
-        let due_rules = rules.filter(|rule| rule.older_version_days.is_some_and(|days| self.is_older(row.since, days)));
-        let Some(versions_kept) = due_rules.map(|rule| usize::from(rule.older_versions_kept.unwrap_or(0))).min() else {
+        let due_rules = rules.filter(|rule| {
+            rule.older_version_days.is_some_and(|days| self.is_older(row.since, days))
+        });
+        let Some(versions_kept) =
+            due_rules.map(|rule| usize::from(rule.older_versions_kept.unwrap_or(0))).min()
+        else {
             return Ok(false);
         };
         if versions_kept > 0 {
-            // Without a current version, the first row is the latest version and does not count as an older one.
-            let protected_rows = versions_kept + usize::from(object::current(&tx.state, key)?.is_none());
-            if versioning::latest(&tx.state, key, protected_rows)?.iter().any(|(newer, _)| newer == number) {
+            // Without a current version, the first row is the latest version and does not count as
+            // an older one.
+            let protected_rows =
+                versions_kept + usize::from(object::current(&tx.state, key)?.is_none());
+            if versioning::latest(&tx.state, key, protected_rows)?
+                .iter()
+                .any(|(newer, _)| newer == number)
+            {
                 return Ok(false);
             }
         }
@@ -295,10 +332,14 @@ impl Rules {
 
 /// Returns true if an object matches a rule's prefix, size limits and tags.
 fn matches_filter(filter: &ObjectFilter, key: &ObjectKey, object: &FoundObject) -> bool {
-    let tag = |name: &str| object.inode.as_ref()?.1.extended.0.get(&format!("{TAG_ATTRIBUTE}{name}"));
+    let tag =
+        |name: &str| object.inode.as_ref()?.1.extended.0.get(&format!("{TAG_ATTRIBUTE}{name}"));
 
     key.name.as_bytes().starts_with(filter.prefix.as_bytes())
         && filter.larger_than.is_none_or(|size| object.size() > size)
         && filter.smaller_than.is_none_or(|size| object.size() < size)
-        && filter.tags.iter().all(|(name, value)| tag(name).is_some_and(|actual| actual == value.as_bytes()))
+        && filter
+            .tags
+            .iter()
+            .all(|(name, value)| tag(name).is_some_and(|actual| actual == value.as_bytes()))
 }

@@ -1,27 +1,36 @@
 //! Frees the space of data that can no longer be read.
 //!
-//! 1. An item of the trash expires. Its inode, old version or change loses its extents and its record. A file that a session
-//!    claims stays until it is released.
-//! 2. A blob that no version uses any more gets the next number in the list of freed blobs, and its groups are deleted.
+//! 1. An item of the trash expires. Its inode, old version or change loses its extents and its
+//!    record. A file that a session claims stays until it is released.
+//! 2. A blob that no version uses any more gets the next number in the list of freed blobs, and its
+//!    groups are deleted.
 //! 3. Storage nodes delete the chunks of the listed blobs ([`freed::freed_blobs`]).
-//! 4. When all storage nodes have done so, the blob is removed from the list, and its record is deleted.
+//! 4. When all storage nodes have done so, the blob is removed from the list, and its record is
+//!    deleted.
 //!
-//! If storage nodes have little free space, the oldest versions and uploads without progress are removed early, but not
-//! before [`DELETE_GRACE_MIN_MS`] and [`UPLOAD_EXPIRY_MIN_MS`]. A directory that has more in the trash than its quota loses its
-//! oldest items as if a user had purged them.
+//! If storage nodes have little free space, the oldest versions and uploads without progress are
+//! removed early, but not before [`DELETE_GRACE_MIN_MS`] and [`UPLOAD_EXPIRY_MIN_MS`]. A directory
+//! that has more in the trash than its quota loses its oldest items as if a user had purged them.
 //!
-//! Each log entry does a limited part of this work. Before the leader sends a freed blob to the storage nodes, it waits for a metadata backup that lists the blob as freed. Otherwise, a recovery could bring back files whose chunks are deleted. The leader requests this backup at once after a purge, and when a lot of displaced or aborted data is freed ([`freed::count_waste`]).
+//! Each log entry does a limited part of this work. Before the leader sends a freed blob to the
+//! storage nodes, it waits for a metadata backup that lists the blob as freed. Otherwise, a
+//! recovery could bring back files whose chunks are deleted. The leader requests this backup at
+//! once after a purge, and when a lot of displaced or aborted data is freed
+//! ([`freed::count_waste`]).
 //!
-//! The same entries handle the rows of deleted snapshots ([`deletion`]). No snapshot is ever deleted for space.
+//! The same entries handle the rows of deleted snapshots ([`deletion`]). No snapshot is ever
+//! deleted for space.
 //!
-//! After an upgrade from level 1, the same entries also index the older versions and parts ([`kept_index`]).
+//! After an upgrade from level 1, the same entries also index the older versions and parts
+//! ([`kept_index`]).
 //!
-//! Uploads that a recovery closed are kept until an operator discards them, because they may have been committed after the backup.
+//! Uploads that a recovery closed are kept until an operator discards them, because they may have
+//! been committed after the backup.
 
 use crate::id::UploadNonce;
 use crate::limit::{
-    DELETE_GRACE_MIN_MS, FREED_EXTENTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX, UPLOAD_EXPIRY_MIN_MS,
-    UPLOADS_CHECKED_AT_ONCE,
+    DELETE_GRACE_MIN_MS, FREED_EXTENTS_PER_ENTRY_MAX, FREED_VERSIONS_PER_ENTRY_MAX,
+    UPLOAD_EXPIRY_MIN_MS, UPLOADS_CHECKED_AT_ONCE,
 };
 use crate::meta::blob::freed;
 use crate::meta::cluster::query;
@@ -29,7 +38,9 @@ use crate::meta::commit::upload::UploadRecords;
 use crate::meta::commit::{multipart, upload};
 use crate::meta::inode::trash::RemovalGrace;
 use crate::meta::inode::{extent_removal, hold, inodes, kept_index, trash, version};
-use crate::meta::record::{InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, UploadRecord};
+use crate::meta::record::{
+    InodePlace, InodeRecord, OldVersion, Retention, TrashItem, TrashKey, UploadRecord,
+};
 use crate::meta::snapshot::deletion;
 use crate::meta::state::{INODES, OLD_VERSIONS, QuotaAllowance, TRASH, Transaction, UPLOADS};
 use crate::meta::table::{MetadataError, StateError, StateReader};
@@ -81,7 +92,11 @@ pub fn reclaim(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool,
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn can_reclaim(view: &dyn StateReader, now: ClusterTime, command: &ReclaimSpace) -> Result<bool, MetadataError> {
+pub fn can_reclaim(
+    view: &dyn StateReader,
+    now: ClusterTime,
+    command: &ReclaimSpace,
+) -> Result<bool, MetadataError> {
     // Do a dry run: the transaction's changes are dropped.
     let mut tx = Transaction::open(view)?;
     tx.advance(now);
@@ -90,7 +105,8 @@ pub fn can_reclaim(view: &dyn StateReader, now: ClusterTime, command: &ReclaimSp
 
 /// Checks the page of open uploads that follows `after`, and returns the expired ones.
 ///
-/// Also returns the cursor for the next page, or `None` if all uploads were checked. `is_short` is true if storage nodes have little free space.
+/// Also returns the cursor for the next page, or `None` if all uploads were checked. `is_short` is
+/// true if storage nodes have little free space.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -125,16 +141,21 @@ fn upload_expiry(view: &dyn StateReader, is_short: bool) -> Result<Duration, Sta
 
 /// Returns true if an upload has been idle for too long.
 ///
-/// A gateway's uploads expire sooner. If the gateway is killed, they are never resumed or aborted, and would keep using quota.
+/// A gateway's uploads expire sooner. If the gateway is killed, they are never resumed or aborted,
+/// and would keep using quota.
 fn has_expired(records: &UploadRecords, now: ClusterTime, expiry: Duration) -> bool {
     let idle = now.since(records.open.progress);
-    idle >= expiry || (records.upload.is_signed && idle >= Duration::from_millis(UPLOAD_EXPIRY_MIN_MS))
+    idle >= expiry
+        || (records.upload.is_signed && idle >= Duration::from_millis(UPLOAD_EXPIRY_MIN_MS))
 }
 
 /// Closes the command's uploads, and returns true if it closed any.
 ///
 /// Skips uploads that have made progress since the leader listed them.
-fn close_expired_uploads(tx: &mut Transaction<'_>, command: &ReclaimSpace) -> Result<bool, MetadataError> {
+fn close_expired_uploads(
+    tx: &mut Transaction<'_>,
+    command: &ReclaimSpace,
+) -> Result<bool, MetadataError> {
     let expiry = upload_expiry(&tx.state, command.is_short)?;
     let mut closed_any = false;
 
@@ -160,7 +181,8 @@ fn expire_trash(tx: &mut Transaction<'_>, is_short: bool) -> Result<bool, Metada
     let mut extent_budget = FREED_EXTENTS_PER_ENTRY_MAX;
 
     for retention in Retention::ALL.into_iter().rev() {
-        let first = TrashKey { retention, at: tx.counters.first_in_trash[retention as usize], number: 0 };
+        let first =
+            TrashKey { retention, at: tx.counters.first_in_trash[retention as usize], number: 0 };
         let last = TrashKey { retention, at: ClusterTime(u64::MAX), number: u64::MAX };
 
         for key in TRASH.range(first..=last).keys(&tx.state, FREED_VERSIONS_PER_ENTRY_MAX)? {
@@ -177,7 +199,8 @@ fn expire_trash(tx: &mut Transaction<'_>, is_short: bool) -> Result<bool, Metada
             match retention {
                 Retention::Grace => {}
                 Retention::Brief => freed::count_waste(tx, tx.counters.freed_bytes - freed_before)?,
-                // Purged data must be deleted soon. Hurry for `Expired` too: such an item needs several log entries, and may have been purged at first.
+                // Purged data must be deleted soon. Hurry for `Expired` too: such an item needs
+                // several log entries, and may have been purged at first.
                 Retention::Purged | Retention::Expired => freed::hurry(tx)?,
             }
         }
@@ -188,8 +211,13 @@ fn expire_trash(tx: &mut Transaction<'_>, is_short: bool) -> Result<bool, Metada
 
 /// Removes one trash item and its data, or as many extents as `extent_budget` allows.
 ///
-/// A partly removed version is marked as expired. It then cannot be read or restored, even if the settings or the free space change.
-fn expire(tx: &mut Transaction<'_>, key: TrashKey, extent_budget: &mut usize) -> Result<(), MetadataError> {
+/// A partly removed version is marked as expired. It then cannot be read or restored, even if the
+/// settings or the free space change.
+fn expire(
+    tx: &mut Transaction<'_>,
+    key: TrashKey,
+    extent_budget: &mut usize,
+) -> Result<(), MetadataError> {
     let item = trash::take(tx, key)?;
     let expired_key = TrashKey { retention: Retention::Expired, ..key };
 
@@ -204,31 +232,47 @@ fn expire(tx: &mut Transaction<'_>, key: TrashKey, extent_budget: &mut usize) ->
             if extent_removal::remove_version(tx, id, &old.version, extent_budget)? {
                 version::delete_old(tx, id, &old.version);
             } else {
-                tx.put(OLD_VERSIONS, (id.inode, id.created), &OldVersion { trash: expired_key, ..old });
+                tx.put(
+                    OLD_VERSIONS,
+                    (id.inode, id.created),
+                    &OldVersion { trash: expired_key, ..old },
+                );
                 trash::put(tx, expired_key, &item);
             }
         }
         TrashItem::Entry(target) => {
             let id = target.inode();
             // Keep the inode if it has another name, or if a later removal moved it to the trash.
-            let Some(record) = tx.get(INODES, id)?.filter(|record| record.place == InodePlace::Trash(key)) else {
+            let Some(record) =
+                tx.get(INODES, id)?.filter(|record| record.place == InodePlace::Trash(key))
+            else {
                 return Ok(());
             };
 
             // A file that a session still claims stays until it is released.
             if record.version().is_some() && hold::keeps(&tx.state, id, key)? {
-                inodes::put(tx, id, &InodeRecord { place: InodePlace::Held(item.marked), ..record })?;
+                inodes::put(
+                    tx,
+                    id,
+                    &InodeRecord { place: InodePlace::Held(item.marked), ..record },
+                )?;
                 return Ok(());
             }
 
             let is_fully_removed = match record.version() {
-                Some(version) => extent_removal::remove_version(tx, version.id(id), version, extent_budget)?,
+                Some(version) => {
+                    extent_removal::remove_version(tx, version.id(id), version, extent_budget)?
+                }
                 None => true,
             };
             if is_fully_removed {
                 inodes::delete(tx, id)?;
             } else {
-                inodes::put(tx, id, &InodeRecord { place: InodePlace::Trash(expired_key), ..record })?;
+                inodes::put(
+                    tx,
+                    id,
+                    &InodeRecord { place: InodePlace::Trash(expired_key), ..record },
+                )?;
                 trash::put(tx, expired_key, &item);
             }
         }

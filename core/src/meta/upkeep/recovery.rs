@@ -1,9 +1,11 @@
 //! Prepares metadata for use after a restore from a backup or from a single metadata node.
 //!
-//! The restored state may lack the latest changes. Ids that were given out since must not be used again: storage nodes
-//! may have chunks under them. The changes are made while no metadata node runs, so they are not commands in the log.
+//! The restored state may lack the latest changes. Ids that were given out since must not be used
+//! again: storage nodes may have chunks under them. The changes are made while no metadata node
+//! runs, so they are not commands in the log.
 //!
-//! Chunks that the restored state does not know are kept until an operator discards them ([`DiscardChunks`]).
+//! Chunks that the restored state does not know are kept until an operator discards them
+//! ([`DiscardChunks`]).
 
 use crate::id::{BlobNumber, BootId, CommitNumber, History, Incarnation, InodeId, SessionId};
 use crate::limit::FREED_VERSIONS_PER_ENTRY_MAX;
@@ -13,7 +15,9 @@ use crate::meta::cluster::{admission, event, host, query, returned_lists};
 use crate::meta::commit::upload;
 use crate::meta::commit::upload::UploadRecords;
 use crate::meta::inode::{reservation, usage};
-use crate::meta::record::{BlobRecord, BlobState, ClusterRecord, NodeRecord, SecretRecord, UploadRecord};
+use crate::meta::record::{
+    BlobRecord, BlobState, ClusterRecord, NodeRecord, SecretRecord, UploadRecord,
+};
 use crate::meta::session::lifetime;
 use crate::meta::snapshot::role;
 use crate::meta::state::{ABANDONED, BLOBS, CLUSTER, FREED, NODES, SECRETS, Transaction, UPLOADS};
@@ -29,7 +33,9 @@ use std::time::Duration;
 const SKIPPED_IDS: u64 = 1 << 30;
 /// Upper bound on the number of blobs, inodes or commits created per second.
 ///
-/// A recovery derives its first ids from the time, so two recoveries get different ids even if they restore the same backup. Ids stay below 2^53 until the year 2242, so JSON parsers that use floating-point numbers do not round them.
+/// A recovery derives its first ids from the time, so two recoveries get different ids even if they
+/// restore the same backup. Ids stay below 2^53 until the year 2242, so JSON parsers that use
+/// floating-point numbers do not round them.
 const IDS_PER_SECOND: u64 = 1 << 20;
 /// Minimum amount by which a recovery advances cluster time.
 ///
@@ -42,7 +48,9 @@ const UPLOADS_AT_ONCE: usize = 256;
 
 /// Returns the changes that begin a new history.
 ///
-/// They skip the ids and cluster time that may have been used since the state was saved, end all sessions, and replace the token secret. Clients then have to wait until the storage nodes return their revocation lists. `now` is the time of the event that records the recovery.
+/// They skip the ids and cluster time that may have been used since the state was saved, end all
+/// sessions, and replace the token secret. Clients then have to wait until the storage nodes return
+/// their revocation lists. `now` is the time of the event that records the recovery.
 ///
 /// # Errors
 /// [`Refusal::Unavailable`] if the state belongs to no cluster.
@@ -81,7 +89,8 @@ pub fn begin_history(
     counters.time = counters.time.plus(SKIPPED_TIME).max(ClusterTime(history.number() * 1000));
     counters.forgotten_before = counters.time;
 
-    // If the cluster ran on outdated metadata, treat all blob ids as skipped. It may have run for so long that the reservations of lost files expired.
+    // If the cluster ran on outdated metadata, treat all blob ids as skipped. It may have run for
+    // so long that the reservations of lost files expired.
     let was_outdated = counters.history.outdated_by.take().is_some();
     let skipped_from = if was_outdated { BlobNumber(0) } else { first_skipped_blob };
     record.skipped.push(skipped_from..counters.next_blob);
@@ -92,14 +101,18 @@ pub fn begin_history(
     tx.put(CLUSTER, (), &record);
     tx.put(SECRETS, (), &SecretRecord::recovered(SECRETS.get(view, ())?, secret));
 
-    // Change each storage node's boot id, so that it gets a new incarnation when it registers again. It may have lost replicas that the restored state shows as verified.
+    // Change each storage node's boot id, so that it gets a new incarnation when it registers
+    // again. It may have lost replicas that the restored state shows as verified.
     for node in query::all_nodes(view)? {
         let boot = BootId(!node.boot.0);
         let incarnation = Incarnation(node.incarnation.0 + SKIPPED_INCARNATIONS);
         tx.put(NODES, node.node, &NodeRecord { boot, incarnation, ..node });
     }
 
-    let events = vec![Event { at: now, decision: Decision::MetadataRecovered { files: tx.counters.files, history } }];
+    let events = vec![Event {
+        at: now,
+        decision: Decision::MetadataRecovered { files: tx.counters.files, history },
+    }];
     event::record(&mut tx, &RecordEvents { events })?;
     usage::write(&mut tx)?;
     Ok(tx.into_changes())
@@ -111,7 +124,10 @@ pub fn begin_history(
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn admit_administrator(view: &dyn StateReader, admin: &RecoveryAdmin) -> Result<Changes, StateError> {
+pub fn admit_administrator(
+    view: &dyn StateReader,
+    admin: &RecoveryAdmin,
+) -> Result<Changes, StateError> {
     let mut tx = Transaction::open(view)?;
     admission::set_recovery_admin(&mut tx, admin)?;
     Ok(tx.into_changes())
@@ -119,7 +135,9 @@ pub fn admit_administrator(view: &dyn StateReader, admin: &RecoveryAdmin) -> Res
 
 /// Returns the changes that close a batch of open uploads, or `None` if none is open.
 ///
-/// Call this until it returns `None`. An upload cannot continue after a recovery, because its latest placements and reports may be missing. Its chunks are kept: the upload may have been committed since the state was saved.
+/// Call this until it returns `None`. An upload cannot continue after a recovery, because its
+/// latest placements and reports may be missing. Its chunks are kept: the upload may have been
+/// committed since the state was saved.
 ///
 /// # Errors
 /// Fails if the state cannot be read.

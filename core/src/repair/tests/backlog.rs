@@ -1,7 +1,9 @@
 //! Which groups the repair backlog keeps, and in which order it returns them.
 
 use super::*;
-use crate::limit::{REPAIR_BACKLOG_MAX, REPAIR_BACKLOG_UNREADABLE_MIN, REPAIR_BACKLOG_VERIFIES_MAX};
+use crate::limit::{
+    REPAIR_BACKLOG_MAX, REPAIR_BACKLOG_UNREADABLE_MIN, REPAIR_BACKLOG_VERIFIES_MAX,
+};
 use std::collections::VecDeque;
 
 fn blobs(groups: Vec<GroupId>) -> Vec<u64> {
@@ -59,7 +61,8 @@ fn the_most_urgent_due_groups_come_first() {
     let missing_replicas: u32 = backlog.needs().map(|needs| needs.copies_missing).sum();
     assert_eq!(missing_replicas, 1 + 2 + 1 + 3);
 
-    // Node 2 returns. The group that is complete again leaves the backlog, and the others keep their original times.
+    // Node 2 returns. The group that is complete again leaves the backlog, and the others keep
+    // their original times.
     let nodes_after_return = self::nodes(&[alive(), alive(), dead, alive()]);
     for group in &groups {
         let since = backlog.note(group, assess(group, &nodes_after_return), later);
@@ -73,12 +76,16 @@ fn the_most_urgent_due_groups_come_first() {
 
 #[test]
 fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
-    let facts = nodes(&[alive(), alive(), alive(), with_health(Health::Dead), with_health(Health::Dead)]);
-    let full_group =
-        |blob, copies: &[CopyFacts]| group(blob, (0..16).map(|index| chunk(blob, index, copies)).collect()).0;
+    let facts =
+        nodes(&[alive(), alive(), alive(), with_health(Health::Dead), with_health(Health::Dead)]);
+    let full_group = |blob, copies: &[CopyFacts]| {
+        group(blob, (0..16).map(|index| chunk(blob, index, copies)).collect()).0
+    };
 
-    // Node 1 has the only replica of 96 chunks, which need 192 new replicas. It can have 128 orders at a time.
-    let mut groups: Vec<GroupFacts> = (1..=6).map(|blob| full_group(blob, &[on(1), on(4), on(5)])).collect();
+    // Node 1 has the only replica of 96 chunks, which need 192 new replicas. It can have 128 orders
+    // at a time.
+    let mut groups: Vec<GroupFacts> =
+        (1..=6).map(|blob| full_group(blob, &[on(1), on(4), on(5)])).collect();
     groups.extend((7..=12).map(|blob| full_group(blob, &[on(1), on(2), on(4)])));
 
     let mut backlog = RepairBacklog::default();
@@ -105,15 +112,20 @@ fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
         in_progress.extend(plan.orders);
 
         let of_node_1 = in_progress.iter().filter(|(source, _)| *source == NodeId(1));
-        let is_urgent = |task| receipt(task, OrderOutcome::SourceMissing).chunk.blob.number <= BlobNumber(6);
-        assert!(of_node_1.clone().all(|(_, task)| is_urgent(task)), "node 1 makes the urgent copies");
+        let is_urgent =
+            |task| receipt(task, OrderOutcome::SourceMissing).chunk.blob.number <= BlobNumber(6);
+        assert!(
+            of_node_1.clone().all(|(_, task)| is_urgent(task)),
+            "node 1 makes the urgent copies"
+        );
         assert_eq!(of_node_1.count(), 128);
 
         // The orders at both ends of the queue finish: the most urgent and the least urgent.
         for (node, task) in [in_progress.pop_front().unwrap(), in_progress.pop_back().unwrap()] {
             let success = receipt(&task, OrderOutcome::Done { read_back: Digest::of(b"") });
             leases.settle(node, &success, HOUR);
-            let group = groups.iter_mut().find(|group| group.blob == success.chunk.blob.number).unwrap();
+            let group =
+                groups.iter_mut().find(|group| group.blob == success.chunk.blob.number).unwrap();
             let chunk = &mut group.chunks[success.chunk.index.0 as usize];
             chunk.copies.push(on(success.copy.unwrap().target.0));
             backlog.hurry((success.chunk.blob.number, success.chunk.index.group()), HOUR);
@@ -123,9 +135,10 @@ fn urgent_groups_that_wait_for_busy_nodes_get_them_before_others() {
 
 #[test]
 fn a_full_backlog_replaces_its_least_urgent_group() {
-    for (others, more_urgent, as_urgent) in
-        [(&[on(1), on(2)][..], &[on(1)][..], &[on(1), on(4)][..]), (&[on(3)], &[on(1), on(2)], &[on(3)])]
-    {
+    for (others, more_urgent, as_urgent) in [
+        (&[on(1), on(2)][..], &[on(1)][..], &[on(1), on(4)][..]),
+        (&[on(3)], &[on(1), on(2)], &[on(3)]),
+    ] {
         let mut backlog = full_backlog(others);
         let (group, needs) = assessed_group(1, as_urgent);
         assert_eq!(backlog.note(&group, needs, HOUR), None, "it is found again by the next sweep");
@@ -218,7 +231,8 @@ fn chunks_without_a_copy_are_counted_separately() {
 
     // The group takes its wait reason from the chunk that can still be copied.
     let waiting_chunk = |index, why| WaitingChunk { chunk: chunk_id(1, index), missing: 1, why };
-    let held_back = vec![waiting_chunk(0, WaitReason::NoCopyLeft), waiting_chunk(1, WaitReason::SourcesBusy)];
+    let held_back =
+        vec![waiting_chunk(0, WaitReason::NoCopyLeft), waiting_chunk(1, WaitReason::SourcesBusy)];
     let plan = RepairPlan { orders: vec![], held_back };
     assert_eq!(plan.waits(), BTreeMap::from([(first_group(1), (WaitReason::SourcesBusy, 2))]));
 }
@@ -230,10 +244,12 @@ fn deleted_files_are_repaired_last_and_not_reported_as_unavailable() {
         let (facts, since) = group(blob, vec![chunk(blob, 0, copies)]);
         (GroupFacts { purpose: FileStatus::Removed, ..facts }, since)
     };
-    let unavailable = GroupNeeds { removed: true, removed_without_copy: true, ..GroupNeeds::default() };
+    let unavailable =
+        GroupNeeds { removed: true, removed_without_copy: true, ..GroupNeeds::default() };
     assert_eq!(assess(&removed(1, &[on(4)]).0, &nodes), unavailable);
 
-    let groups = [removed(1, &[on(1)]), group(2, vec![chunk(2, 0, &[on(1)])]), removed(3, &[on(4)])];
+    let groups =
+        [removed(1, &[on(1)]), group(2, vec![chunk(2, 0, &[on(1)])]), removed(3, &[on(4)])];
     let mut backlog = RepairBacklog::default();
     for (facts, _) in &groups {
         let _ = backlog.note(facts, assess(facts, &nodes), HOUR);
@@ -252,7 +268,9 @@ fn deleted_files_are_repaired_last_and_not_reported_as_unavailable() {
 #[test]
 fn a_file_is_counted_once_for_all_its_groups() {
     let mut backlog = RepairBacklog::default();
-    for (blob, index, copies) in [(1, 0, vec![on(3)]), (1, 1, vec![on(1)]), (1, 2, vec![on(3)]), (2, 0, vec![on(1)])] {
+    for (blob, index, copies) in
+        [(1, 0, vec![on(3)]), (1, 1, vec![on(1)]), (1, 2, vec![on(3)]), (2, 0, vec![on(1)])]
+    {
         let (facts, needs) = assessed_group(blob, &copies);
         let _ = backlog.note(&GroupFacts { group: GroupIndex(index), ..facts }, needs, HOUR);
     }
@@ -262,8 +280,12 @@ fn a_file_is_counted_once_for_all_its_groups() {
     assert_eq!(backlog.files_with(|needs| needs.unverified), 0);
 
     let DegradedBlobs { blobs, more } = backlog.degraded_blobs();
-    let summaries: Vec<_> = blobs.iter().map(|(id, lacking)| (*id, lacking.fewest_live(), lacking.total())).collect();
-    assert_eq!((summaries, more), (vec![(first_group(1), Some(0), 3), (first_group(2), Some(1), 1)], false));
+    let summaries: Vec<_> =
+        blobs.iter().map(|(id, lacking)| (*id, lacking.fewest_live(), lacking.total())).collect();
+    assert_eq!(
+        (summaries, more),
+        (vec![(first_group(1), Some(0), 3), (first_group(2), Some(1), 1)], false)
+    );
 }
 
 #[test]
@@ -273,7 +295,10 @@ fn the_list_of_degraded_blobs_is_bounded_and_begins_with_the_worst() {
     let _ = backlog.note(&facts, needs, HOUR);
 
     let DegradedBlobs { blobs, more } = backlog.degraded_blobs();
-    assert_eq!((blobs.len(), blobs[0].0, more), (crate::limit::DEGRADED_BLOBS_MAX, first_group(999_999), true));
+    assert_eq!(
+        (blobs.len(), blobs[0].0, more),
+        (crate::limit::DEGRADED_BLOBS_MAX, first_group(999_999), true)
+    );
 }
 
 #[test]
@@ -287,6 +312,14 @@ fn a_full_backlog_still_knows_of_unreadable_chunks() {
     };
 
     assert_eq!(note(0..1, &[on(3)]), 1);
-    assert_eq!(note(1..200, &[on(3)]), REPAIR_BACKLOG_UNREADABLE_MIN, "the other places are for work");
-    assert_eq!(note(200..400, &[on(1)]), REPAIR_BACKLOG_UNREADABLE_MIN, "urgent groups replace others");
+    assert_eq!(
+        note(1..200, &[on(3)]),
+        REPAIR_BACKLOG_UNREADABLE_MIN,
+        "the other places are for work"
+    );
+    assert_eq!(
+        note(200..400, &[on(1)]),
+        REPAIR_BACKLOG_UNREADABLE_MIN,
+        "urgent groups replace others"
+    );
 }

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 
 /// Returns one node for each entry of `zones`, in that zone and on its own host.
 fn in_zones(zones: &[u64]) -> KnownNodes {
-    let node =
-        |(host, zone): (u64, &u64)| (NodeId(host), NodeFacts { domains: Domains([*zone, *zone, host]), ..alive() });
+    let node = |(host, zone): (u64, &u64)| {
+        (NodeId(host), NodeFacts { domains: Domains([*zone, *zone, host]), ..alive() })
+    };
     (1..).zip(zones).map(node).collect()
 }
 
@@ -23,7 +24,8 @@ fn balance(groups: &mut [GroupFacts], nodes: &mut KnownNodes) -> bool {
     for now in (1..1000).map(Duration::from_secs) {
         // Update the disk usage. Each group has one chunk of 4 MiB.
         for (node, facts) in nodes.iter_mut() {
-            let replicas = groups.iter().filter(|group| group.chunks[0].is_on(*node)).count() as u64;
+            let replicas =
+                groups.iter().filter(|group| group.chunks[0].is_on(*node)).count() as u64;
             facts.chunk_bytes = replicas * (4 << 20);
             facts.available_bytes = (1 << 40) - facts.chunk_bytes;
         }
@@ -36,7 +38,8 @@ fn balance(groups: &mut [GroupFacts], nodes: &mut KnownNodes) -> bool {
         // Create and verify the new replicas, and then delete the surplus ones.
         for group in groups.iter_mut() {
             let chunk = &mut group.chunks[0];
-            let chunk_orders = orders.iter().map(|(_, order)| order.key()).filter(|(id, ..)| *id == chunk.chunk);
+            let chunk_orders =
+                orders.iter().map(|(_, order)| order.key()).filter(|(id, ..)| *id == chunk.chunk);
             chunk.copies.extend(chunk_orders.map(|(.., copy)| on(copy.unwrap().target.0)));
             for copy in &mut chunk.copies {
                 copy.verified = true;
@@ -86,7 +89,9 @@ fn first_second(new_disks: u64) -> (u64, Option<BalanceLeft>) {
         (NodeId(node), NodeFacts { domains: Domains([0, 0, node]), ..facts })
     };
     let nodes: KnownNodes = (1..=12 + new_disks).map(disk).collect();
-    let blob = |blob: u64| group(blob, vec![chunk(blob, 0, &[0, 1, 2].map(|next| on((blob + next) % 12 + 1)))]).0;
+    let blob = |blob: u64| {
+        group(blob, vec![chunk(blob, 0, &[0, 1, 2].map(|next| on((blob + next) % 12 + 1)))]).0
+    };
     let groups: Vec<GroupFacts> = (1..=200).map(blob).collect();
 
     let settings = ClusterSettings { rebalance_mib_per_s: 16, ..ClusterSettings::default() };
@@ -132,12 +137,20 @@ fn the_worst_chunk_is_explained() {
     let mut nodes = in_zones(&[1, 2, 3, 1, 3]);
     nodes.entry(NodeId(5)).and_modify(|full| full.takes_chunks = false);
     let view = ClusterView { nodes: &nodes, listened: true, now: HOUR, time: ClusterTime(0) };
-    let (group, _) = group(1, vec![chunk(1, 0, &[on(1), on(2), on(3)]), chunk(1, 1, &[on(1), on(2)])]);
+    let (group, _) =
+        group(1, vec![chunk(1, 0, &[on(1), on(2), on(3)]), chunk(1, 1, &[on(1), on(2)])]);
 
-    let explanation = explain(&[group], &view, &OrderLeases::default(), &RepairBacklog::default()).unwrap();
-    assert_eq!((explanation.chunk, explanation.waits), (chunk_id(1, 1), Some(WaitReason::LeftToPrimary)));
-    let others =
-        [(NodeVerdict::Free, NodeId(3)), (NodeVerdict::SameDomain, NodeId(4)), (NodeVerdict::NoSpace, NodeId(5))];
+    let explanation =
+        explain(&[group], &view, &OrderLeases::default(), &RepairBacklog::default()).unwrap();
+    assert_eq!(
+        (explanation.chunk, explanation.waits),
+        (chunk_id(1, 1), Some(WaitReason::LeftToPrimary))
+    );
+    let others = [
+        (NodeVerdict::Free, NodeId(3)),
+        (NodeVerdict::SameDomain, NodeId(4)),
+        (NodeVerdict::NoSpace, NodeId(5)),
+    ];
     assert_eq!(explanation.nodes[2..], others);
 }
 

@@ -38,11 +38,17 @@ fn an_order_that_times_out_is_planned_again() {
     let PendingCopy { groups, nodes, mut leases, source, order } = pending_copy();
     let handed_out_at = HOUR + LEASE.checked_sub(Duration::from_millis(1)).unwrap();
     assert_eq!(leases.expire(&nodes, handed_out_at), 0);
-    assert!(leases.hand_out(source, &order, handed_out_at), "its time begins when it is handed out");
+    assert!(
+        leases.hand_out(source, &order, handed_out_at),
+        "its time begins when it is handed out"
+    );
 
     assert_eq!(leases.expire(&nodes, HOUR + LEASE), 0);
     assert_eq!(leases.expire(&nodes, handed_out_at + LEASE), 1);
-    assert!(!leases.hand_out(source, &order, handed_out_at + LEASE), "what is out of time is not handed out");
+    assert!(
+        !leases.hand_out(source, &order, handed_out_at + LEASE),
+        "what is out of time is not handed out"
+    );
 
     let second_plan = plan_for(&groups, &nodes, &mut leases);
     assert_eq!(second_plan.orders[0].1, order, "as before: the copy may be there");
@@ -66,7 +72,8 @@ fn copies_that_ended_without_a_result_may_still_run() {
 #[test]
 fn an_order_is_planned_again_if_its_source_dies_or_a_node_restarts() {
     let PendingCopy { groups, nodes, leases, source, order } = pending_copy();
-    let target = copies(&RepairPlan { orders: vec![(source, order)], held_back: vec![] })[0].order.target;
+    let target =
+        copies(&RepairPlan { orders: vec![(source, order)], held_back: vec![] })[0].order.target;
     let mut with_dead_source = nodes.clone();
     with_dead_source.get_mut(&source).unwrap().health = Health::Dead;
     let after_restart = |node| {
@@ -88,7 +95,11 @@ fn a_recorded_copy_is_in_progress_until_the_state_is_read_again() {
     let success = receipt(&order, OrderOutcome::Done { read_back: Digest::of(b"") });
     assert_eq!(leases.settle(source, &success, HOUR), Some(4 << 20));
     assert_eq!(leases.settle(source, &success, HOUR), None, "told twice, made once");
-    assert_eq!(reasons(&plan_for(&groups, &nodes, &mut leases)), [WaitReason::UnderWay], "these facts are older");
+    assert_eq!(
+        reasons(&plan_for(&groups, &nodes, &mut leases)),
+        [WaitReason::UnderWay],
+        "these facts are older"
+    );
 
     assert!(leases.begin_round());
     assert!(leases.copies_may_run(HOUR), "the node may have got the order twice");
@@ -143,7 +154,9 @@ fn finished_copies_make_space_for_the_next_round() {
     // Plan copies until the cluster-wide limit is reached.
     for blob in 1.. {
         let holder = on(blob % 64 + 1);
-        let chunks = (0..16).map(|index| ChunkFacts { length: 1, ..chunk(blob, index, &[holder]) }).collect();
+        let chunks = (0..16)
+            .map(|index| ChunkFacts { length: 1, ..chunk(blob, index, &[holder]) })
+            .collect();
         let plan = plan_for(&[group(blob, chunks)], &nodes, &mut leases);
         let is_full = reasons(&plan).contains(&WaitReason::ClusterBusy);
         orders.extend(plan.orders);
@@ -180,7 +193,11 @@ fn a_target_that_failed_is_avoided_for_a_while() {
     assert_eq!(leases.settle(source, &failure, HOUR), None);
     assert!(leases.begin_round());
     let next_plan = plan_for(&groups, &nodes, &mut leases);
-    assert_ne!(copies(&next_plan)[0].order.target, failure.copy.unwrap().target, "the other node takes it");
+    assert_ne!(
+        copies(&next_plan)[0].order.target,
+        failure.copy.unwrap().target,
+        "the other node takes it"
+    );
 
     // A source with a damaged replica is avoided too.
     let PendingCopy { groups, nodes, mut leases, source, order } = pending_copy();

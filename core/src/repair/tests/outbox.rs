@@ -1,7 +1,9 @@
 //! Orders reach their nodes even if replies are lost.
 
 use super::*;
-use crate::limit::{ORDER_HAND_OUT_AGAIN_MS, ORDER_HAND_OUTS_MAX, ORDER_LEASE_MS, ORDERS_PER_HEARTBEAT_MAX};
+use crate::limit::{
+    ORDER_HAND_OUT_AGAIN_MS, ORDER_HAND_OUTS_MAX, ORDER_LEASE_MS, ORDERS_PER_HEARTBEAT_MAX,
+};
 use crate::wire::membership::Order;
 
 const RESEND_INTERVAL: Duration = Duration::from_millis(ORDER_HAND_OUT_AGAIN_MS);
@@ -20,7 +22,9 @@ struct QueuedOrders {
 /// Queues orders for nodes 1 and 2 to copy this many small chunks to node 3.
 fn queue_copies(chunks: u32) -> QueuedOrders {
     let nodes = nodes(&[alive(), alive(), alive()]);
-    let chunks = (0..chunks).map(|index| ChunkFacts { length: 1, ..chunk(1, index, &[on(1), on(2)]) }).collect();
+    let chunks = (0..chunks)
+        .map(|index| ChunkFacts { length: 1, ..chunk(1, index, &[on(1), on(2)]) })
+        .collect();
 
     let mut leases = OrderLeases::default();
     let mut outbox = OrderOutbox::default();
@@ -36,14 +40,22 @@ fn an_order_without_a_receipt_is_sent_again() {
     let first = outbox.hand_out(NodeId(1), &mut leases, HOUR);
     assert_eq!(first.len(), 1);
     let just_before_resend = HOUR + RESEND_INTERVAL.checked_sub(Duration::from_millis(1)).unwrap();
-    assert_eq!(outbox.hand_out(NodeId(1), &mut leases, just_before_resend), [], "the node may well have it");
+    assert_eq!(
+        outbox.hand_out(NodeId(1), &mut leases, just_before_resend),
+        [],
+        "the node may well have it"
+    );
 
     let mut last_sent_at = HOUR;
     for _ in 1..ORDER_HAND_OUTS_MAX {
         last_sent_at += RESEND_INTERVAL;
         assert_eq!(outbox.hand_out(NodeId(1), &mut leases, last_sent_at), first);
     }
-    assert_eq!(outbox.hand_out(NodeId(1), &mut leases, last_sent_at + RESEND_INTERVAL), [], "its node does not do it");
+    assert_eq!(
+        outbox.hand_out(NodeId(1), &mut leases, last_sent_at + RESEND_INTERVAL),
+        [],
+        "its node does not do it"
+    );
     assert_eq!(outbox.waiting(NodeId(1)), 0);
 
     // The lease runs from the last time the order was sent.
@@ -79,7 +91,11 @@ fn a_repeated_order_has_the_newest_mark() {
     }
 
     let orders = outbox.hand_out(NodeId(1), &mut leases, HOUR + RESEND_INTERVAL);
-    assert_eq!(orders.iter().map(|order| order.mark.index).collect::<Vec<_>>(), [9, 9, 9], "a node refuses older ones");
+    assert_eq!(
+        orders.iter().map(|order| order.mark.index).collect::<Vec<_>>(),
+        [9, 9, 9],
+        "a node refuses older ones"
+    );
 }
 
 #[test]
@@ -88,8 +104,10 @@ fn an_order_that_is_planned_twice_is_queued_once() {
     let order = outbox.hand_out(NodeId(1), &mut leases, HOUR).remove(0);
     assert_eq!(leases.expire(&nodes, HOUR * 2), 1);
 
-    let without_node_2: KnownNodes = nodes.into_iter().filter(|(node, _)| *node != NodeId(2)).collect();
-    let second_plan = plan_for(&[group(1, vec![chunk(1, 0, &[on(1)])])], &without_node_2, &mut leases);
+    let without_node_2: KnownNodes =
+        nodes.into_iter().filter(|(node, _)| *node != NodeId(2)).collect();
+    let second_plan =
+        plan_for(&[group(1, vec![chunk(1, 0, &[on(1)])])], &without_node_2, &mut leases);
     let [(NodeId(1), task)] = &second_plan.orders[..] else { panic!("{:?}", second_plan.orders) };
     assert_eq!(task.key(), order.task.key());
     let is_urgent = |task: &OrderTask| matches!(task, OrderTask::Copy { is_urgent: true, .. });

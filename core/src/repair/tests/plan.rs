@@ -2,15 +2,19 @@
 
 use super::*;
 use crate::limit::{
-    PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_PER_NODE_MAX, REPAIR_VERIFIES_PER_NODE_MIN,
-    UPLOAD_QUIET_MS,
+    PENDING_COPY_LEASE_MS, REPAIR_BYTES_PER_NODE_MAX, REPAIR_COPIES_PER_NODE_MAX,
+    REPAIR_VERIFIES_PER_NODE_MIN, UPLOAD_QUIET_MS,
 };
 use crate::wire::membership::CopyReason;
 
 #[test]
 fn a_dead_nodes_copy_is_replaced_on_a_node_without_one() {
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive()]);
-    let plan = plan_for(&[group(1, vec![chunk(1, 0, &[on(1), on(2), on(3)])])], &nodes, &mut OrderLeases::default());
+    let plan = plan_for(
+        &[group(1, vec![chunk(1, 0, &[on(1), on(2), on(3)])])],
+        &nodes,
+        &mut OrderLeases::default(),
+    );
 
     let expected = CopyOrder {
         target: NodeId(4),
@@ -19,7 +23,10 @@ fn a_dead_nodes_copy_is_replaced_on_a_node_without_one() {
         replaces: Some(NodeId(3)),
         reason: CopyReason::NodeDead,
     };
-    assert_eq!(copies(&plan), [PlannedCopy { source: NodeId(1), chunk: chunk_id(1, 0), order: expected }]);
+    assert_eq!(
+        copies(&plan),
+        [PlannedCopy { source: NodeId(1), chunk: chunk_id(1, 0), order: expected }]
+    );
     assert_eq!(plan.held_back, []);
 }
 
@@ -27,8 +34,11 @@ fn a_dead_nodes_copy_is_replaced_on_a_node_without_one() {
 fn a_suspect_node_causes_no_repair() {
     for health in [Health::Suspect, Health::Unknown, Health::Alive] {
         let nodes = nodes(&[alive(), alive(), with_health(health), alive()]);
-        let plan =
-            plan_for(&[group(1, vec![chunk(1, 0, &[on(1), on(2), on(3)])])], &nodes, &mut OrderLeases::default());
+        let plan = plan_for(
+            &[group(1, vec![chunk(1, 0, &[on(1), on(2), on(3)])])],
+            &nodes,
+            &mut OrderLeases::default(),
+        );
         assert_eq!(plan, RepairPlan::default(), "{health:?}");
     }
 }
@@ -36,7 +46,8 @@ fn a_suspect_node_causes_no_repair() {
 #[test]
 fn a_new_leader_plans_nothing_until_it_knows_the_nodes() {
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive()]);
-    let groups = [group(1, vec![chunk(1, 0, &[CopyFacts { verified: true, ..on(1) }, on(2), on(3)])])];
+    let groups =
+        [group(1, vec![chunk(1, 0, &[CopyFacts { verified: true, ..on(1) }, on(2), on(3)])])];
     let view = ClusterView { nodes: &nodes, listened: false, now: HOUR, time: ClusterTime(1) };
 
     let plan = plan(&groups, &view, &mut OrderLeases::default());
@@ -68,7 +79,10 @@ fn copies_of_a_lost_store_are_replaced_at_once_even_on_the_same_node() {
     let plan = plan_for(&groups, &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
 
     let copy = copies(&plan)[0].order;
-    assert_eq!((copy.target, copy.replaces, copy.reason), (NodeId(3), Some(NodeId(3)), CopyReason::StoreLost));
+    assert_eq!(
+        (copy.target, copy.replaces, copy.reason),
+        (NodeId(3), Some(NodeId(3)), CopyReason::StoreLost)
+    );
 }
 
 #[test]
@@ -76,7 +90,11 @@ fn each_lost_copy_is_replaced_once_and_those_of_dead_nodes_first() {
     let dead = with_health(Health::Dead);
     let nodes = nodes(&[alive(), dead, alive(), alive(), alive()]);
     let lost = CopyFacts { counts: false, ..on(3) };
-    let plan = plan_for(&[group(1, vec![chunk(1, 0, &[on(1), lost, on(2)])])], &nodes, &mut OrderLeases::default());
+    let plan = plan_for(
+        &[group(1, vec![chunk(1, 0, &[on(1), lost, on(2)])])],
+        &nodes,
+        &mut OrderLeases::default(),
+    );
 
     let replaced_nodes: Vec<_> = copies(&plan).iter().map(|copy| copy.order.replaces).collect();
     assert_eq!(replaced_nodes, [Some(NodeId(2)), Some(NodeId(3))]);
@@ -89,7 +107,10 @@ fn pending_copies_are_left_to_their_primary_for_a_while() {
     let lease = Duration::from_millis(PENDING_COPY_LEASE_MS);
 
     let young = [(facts.clone(), HOUR.checked_sub(lease / 2).unwrap())];
-    assert_eq!(reasons(&plan_for(&young, &nodes, &mut OrderLeases::default())), [WaitReason::LeftToPrimary]);
+    assert_eq!(
+        reasons(&plan_for(&young, &nodes, &mut OrderLeases::default())),
+        [WaitReason::LeftToPrimary]
+    );
 
     let old = [(facts, HOUR.checked_sub(lease).unwrap())];
     let plan = plan_for(&old, &nodes, &mut OrderLeases::default());
@@ -103,8 +124,14 @@ fn an_upload_in_progress_is_repaired_only_if_it_loses_copies() {
     let nodes = nodes(&[alive(), alive(), with_health(Health::Dead), alive(), draining]);
     for replicas in [&[on(1), on(2), on(3)][..], &[on(1), on(2), on(5)], &[on(1)]] {
         let (facts, since) = group(1, vec![chunk(1, 0, replicas)]);
-        let upload = GroupFacts { purpose: FileStatus::Upload { progress: ClusterTime(3_600_000) }, ..facts };
-        assert!(!copies(&plan_for(&[(upload, since)], &nodes, &mut OrderLeases::default())).is_empty(), "{replicas:?}");
+        let upload = GroupFacts {
+            purpose: FileStatus::Upload { progress: ClusterTime(3_600_000) },
+            ..facts
+        };
+        assert!(
+            !copies(&plan_for(&[(upload, since)], &nodes, &mut OrderLeases::default())).is_empty(),
+            "{replicas:?}"
+        );
     }
 
     // A chunk that only lacks its third replica waits until the upload is idle.
@@ -114,8 +141,14 @@ fn an_upload_in_progress_is_repaired_only_if_it_loses_copies() {
         [(GroupFacts { purpose, ..facts.clone() }, since)]
     };
     let early_plan = plan_for(&upload(UPLOAD_QUIET_MS - 1), &nodes, &mut OrderLeases::default());
-    assert_eq!((early_plan.orders.len(), reasons(&early_plan)), (0, vec![WaitReason::UploadUnderWay]));
-    assert_eq!(copies(&plan_for(&upload(UPLOAD_QUIET_MS), &nodes, &mut OrderLeases::default())).len(), 1);
+    assert_eq!(
+        (early_plan.orders.len(), reasons(&early_plan)),
+        (0, vec![WaitReason::UploadUnderWay])
+    );
+    assert_eq!(
+        copies(&plan_for(&upload(UPLOAD_QUIET_MS), &nodes, &mut OrderLeases::default())).len(),
+        1
+    );
 
     let gone = [(GroupFacts { purpose: FileStatus::Gone, ..facts }, since)];
     assert_eq!(plan_for(&gone, &nodes, &mut OrderLeases::default()), RepairPlan::default());
@@ -135,23 +168,34 @@ fn chunks_that_must_wait_have_a_reason() {
         ("the other is silent", dead, vec![suspect], WaitReason::NoTarget),
     ] {
         let nodes = nodes(&[&[alive(), alive(), third][..], &others].concat());
-        let plan =
-            plan_for(&[group(1, vec![chunk(1, 0, &[on(1), on(2), on(3)])])], &nodes, &mut OrderLeases::default());
+        let plan = plan_for(
+            &[group(1, vec![chunk(1, 0, &[on(1), on(2), on(3)])])],
+            &nodes,
+            &mut OrderLeases::default(),
+        );
         assert_eq!((plan.orders.len(), reasons(&plan)), (0, vec![expected]), "{why}");
         assert_eq!(plan.held_back[0].missing, 1);
     }
 
     let groups = [group(1, vec![chunk(1, 0, &[on(1), on(2)])])];
     let silent = nodes(&[suspect, dead, alive()]);
-    assert_eq!(reasons(&plan_for(&groups, &silent, &mut OrderLeases::default())), [WaitReason::NoSource]);
+    assert_eq!(
+        reasons(&plan_for(&groups, &silent, &mut OrderLeases::default())),
+        [WaitReason::NoSource]
+    );
     let all_dead = nodes(&[dead, dead, alive()]);
-    assert_eq!(reasons(&plan_for(&groups, &all_dead, &mut OrderLeases::default())), [WaitReason::NoCopyLeft]);
+    assert_eq!(
+        reasons(&plan_for(&groups, &all_dead, &mut OrderLeases::default())),
+        [WaitReason::NoCopyLeft]
+    );
 }
 
 #[test]
 fn each_source_and_target_has_a_limit() {
-    let first_chunks: Vec<ChunkFacts> = (0..16).map(|index| chunk(1, index, &[on(1), on(2)])).collect();
-    let second_chunks: Vec<ChunkFacts> = (0..16).map(|index| chunk(2, index, &[on(1), on(2)])).collect();
+    let first_chunks: Vec<ChunkFacts> =
+        (0..16).map(|index| chunk(1, index, &[on(1), on(2)])).collect();
+    let second_chunks: Vec<ChunkFacts> =
+        (0..16).map(|index| chunk(2, index, &[on(1), on(2)])).collect();
     let chunks_per_node = REPAIR_BYTES_PER_NODE_MAX as usize / (4 << 20);
     let groups = [group(1, first_chunks), group(2, second_chunks)];
     let plan = plan_for(&groups, &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
@@ -163,15 +207,24 @@ fn each_source_and_target_has_a_limit() {
     assert_eq!(copies(&plan).len(), chunks_per_node, "one source");
     assert!(reasons(&plan).iter().all(|why| *why == WaitReason::SourcesBusy));
 
-    // A node takes many small chunks at once. It also takes a single chunk that exceeds its byte limit.
+    // A node takes many small chunks at once. It also takes a single chunk that exceeds its byte
+    // limit.
     let group_of_length = |blob, length| {
-        group(blob, (0..16).map(|index| ChunkFacts { length, ..chunk(blob, index, &[on(1), on(2)]) }).collect())
+        group(
+            blob,
+            (0..16)
+                .map(|index| ChunkFacts { length, ..chunk(blob, index, &[on(1), on(2)]) })
+                .collect(),
+        )
     };
     let small: Vec<_> = (1..=10).map(|blob| group_of_length(blob, 1 << 16)).collect();
     let plan = plan_for(&small, &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
     assert_eq!(copies(&plan).len(), REPAIR_COPIES_PER_NODE_MAX);
-    let plan =
-        plan_for(&[group_of_length(1, u32::MAX)], &nodes(&[alive(), alive(), alive()]), &mut OrderLeases::default());
+    let plan = plan_for(
+        &[group_of_length(1, u32::MAX)],
+        &nodes(&[alive(), alive(), alive()]),
+        &mut OrderLeases::default(),
+    );
     assert_eq!(copies(&plan).len(), 1);
 }
 
@@ -202,10 +255,16 @@ fn a_node_checks_many_small_copies_or_a_few_large_ones_at_once() {
     let verified_replica = CopyFacts { verified: true, ..on(1) };
     let nodes = nodes(&[alive(), alive(), alive()]);
 
-    for (length, expected) in [(1 << 16, REPAIR_COPIES_PER_NODE_MAX), (64 << 20, REPAIR_VERIFIES_PER_NODE_MIN)] {
-        let sized_chunk = |blob, index| ChunkFacts { length, ..chunk(blob, index, &[verified_replica, on(2), on(3)]) };
-        let groups: Vec<_> =
-            (1..=10).map(|blob| group(blob, (0..16).map(|index| sized_chunk(blob, index)).collect())).collect();
+    for (length, expected) in
+        [(1 << 16, REPAIR_COPIES_PER_NODE_MAX), (64 << 20, REPAIR_VERIFIES_PER_NODE_MIN)]
+    {
+        let sized_chunk = |blob, index| ChunkFacts {
+            length,
+            ..chunk(blob, index, &[verified_replica, on(2), on(3)])
+        };
+        let groups: Vec<_> = (1..=10)
+            .map(|blob| group(blob, (0..16).map(|index| sized_chunk(blob, index)).collect()))
+            .collect();
         let plan = plan_for(&groups, &nodes, &mut OrderLeases::default());
         assert_eq!(verifies(&plan).iter().filter(|(node, _)| *node == 2).count(), expected);
     }

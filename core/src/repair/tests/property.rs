@@ -27,10 +27,16 @@ fn node() -> impl Strategy<Value = NodeFacts> {
 /// Generates the replicas of one chunk. One of them may be on an unknown node.
 fn copies_of_one() -> impl Strategy<Value = Vec<CopyFacts>> {
     let holders = prop::sample::subsequence((1..=NODES + 1).collect::<Vec<_>>(), 0..=4);
-    (holders, vec((prop::bool::weighted(0.9), prop::bool::weighted(0.3)), 4)).prop_map(|(holders, flags)| {
-        let replica = |(node, (counts, verified))| CopyFacts { counts, verified: verified && counts, ..on(node) };
-        holders.into_iter().zip(flags).map(replica).collect()
-    })
+    (holders, vec((prop::bool::weighted(0.9), prop::bool::weighted(0.3)), 4)).prop_map(
+        |(holders, flags)| {
+            let replica = |(node, (counts, verified))| CopyFacts {
+                counts,
+                verified: verified && counts,
+                ..on(node)
+            };
+            holders.into_iter().zip(flags).map(replica).collect()
+        },
+    )
 }
 
 /// Generates groups, each with the time since which it needs repair.
@@ -46,7 +52,8 @@ fn groups() -> impl Strategy<Value = Vec<(GroupFacts, Duration)>> {
     vec(fields, 1..12).prop_map(|all_fields| {
         let mut groups = Vec::new();
         for (blob, (purpose, chunks, is_old, replication)) in (1..).zip(all_fields) {
-            let chunks = (0..).zip(&chunks).map(|(index, copies)| chunk(blob, index, copies)).collect();
+            let chunks =
+                (0..).zip(&chunks).map(|(index, copies)| chunk(blob, index, copies)).collect();
             let (facts, _) = group(blob, chunks);
             let since = if is_old { Duration::ZERO } else { HOUR };
             groups.push((GroupFacts { purpose, replication, ..facts }, since));
@@ -70,7 +77,8 @@ impl ChunkLoad {
 
     /// Returns true if the load fits a node's limits. A single chunk may exceed the byte limit.
     fn is_within_limits(&self) -> bool {
-        self.chunks <= REPAIR_COPIES_PER_NODE_MAX && (self.chunks <= 1 || self.bytes <= REPAIR_BYTES_PER_NODE_MAX)
+        self.chunks <= REPAIR_COPIES_PER_NODE_MAX
+            && (self.chunks <= 1 || self.bytes <= REPAIR_BYTES_PER_NODE_MAX)
     }
 }
 
@@ -138,7 +146,8 @@ proptest! {
             prop_assert!(load.is_within_limits() && load.bytes <= nodes[&node].available_bytes);
         }
 
-        // No chunk gets too many replicas, and every chunk that still needs repair has a reason to wait.
+        // No chunk gets too many replicas, and every chunk that still needs repair has a reason to
+        // wait.
         let last_plan = plan_for(&groups, &nodes, &mut leases);
         for (group, _) in &groups {
             for chunk in &group.chunks {

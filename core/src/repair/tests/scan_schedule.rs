@@ -16,7 +16,11 @@ fn on_node(node: u64) -> ScanRange {
 /// Reads the next page that is due, and returns its range and its start cursor.
 ///
 /// The scan then continues at the cursor `next`, or ends if that is `None`.
-fn read(schedule: &mut ScanSchedule, next: Option<u8>, now: Duration) -> Option<(ScanRange, Option<u8>)> {
+fn read(
+    schedule: &mut ScanSchedule,
+    next: Option<u8>,
+    now: Duration,
+) -> Option<(ScanRange, Option<u8>)> {
     let page = schedule.next(now)?;
     schedule.read(&page, next.map(|next| ScanCursor(vec![next])), now);
     Some((page.range, page.after.map(|after| after.0[0])))
@@ -96,7 +100,11 @@ fn the_groups_of_a_replaced_store_are_read_at_once() {
     schedule.observe(&nodes(&[alive(), alive()]));
     read_all(&mut schedule, HOUR);
 
-    let page = GroupScan { range: ScanRange::OnReplacedStores, after: Some(ScanCursor(vec![7])), number: 0 };
+    let page = GroupScan {
+        range: ScanRange::OnReplacedStores,
+        after: Some(ScanCursor(vec![7])),
+        number: 0,
+    };
     schedule.observe(&nodes(&[alive(), NodeFacts { generation: 1, ..alive() }]));
     schedule.read(&page, None, HOUR);
     assert!(schedule.is_urgent(), "this page belongs to the scan before");

@@ -5,11 +5,19 @@ use crate::wire::membership::CopyReason;
 
 /// Returns one live node for each entry of `hosts`, on that host.
 fn on_hosts(hosts: &[u64]) -> KnownNodes {
-    nodes(&hosts.iter().map(|host| NodeFacts { domains: Domains([0, 0, *host]), ..alive() }).collect::<Vec<_>>())
+    nodes(
+        &hosts
+            .iter()
+            .map(|host| NodeFacts { domains: Domains([0, 0, *host]), ..alive() })
+            .collect::<Vec<_>>(),
+    )
 }
 
 fn layout(hosts: &[u64], write_domains_max: u64) -> HostLayout {
-    HostLayout::new(on_hosts(hosts).iter().map(|(node, facts)| (*node, facts.domains, true)), write_domains_max)
+    HostLayout::new(
+        on_hosts(hosts).iter().map(|(node, facts)| (*node, facts.domains, true)),
+        write_domains_max,
+    )
 }
 
 /// Returns a group of one chunk with replicas on nodes 1, 2 and 3.
@@ -20,8 +28,14 @@ fn on_first_nodes(blob: u64) -> (GroupFacts, Duration) {
 #[test]
 fn a_chunk_is_confined_only_if_it_asks_for_several_copies_and_another_host_stays() {
     let chunk = chunk(1, 0, &[on(1), on(2), on(3)]);
-    assert!(chunk.is_confined(3, &on_hosts(&[1, 1, 1, 2])) && chunk.is_confined(2, &on_hosts(&[1, 1, 1, 2])));
-    assert!(!chunk.is_confined(3, &on_hosts(&[1, 1, 1, 1])) && !chunk.is_confined(3, &on_hosts(&[1, 1, 2, 3])));
+    assert!(
+        chunk.is_confined(3, &on_hosts(&[1, 1, 1, 2]))
+            && chunk.is_confined(2, &on_hosts(&[1, 1, 1, 2]))
+    );
+    assert!(
+        !chunk.is_confined(3, &on_hosts(&[1, 1, 1, 1]))
+            && !chunk.is_confined(3, &on_hosts(&[1, 1, 2, 3]))
+    );
     assert!(!chunk.is_confined(1, &on_hosts(&[1, 1, 1, 2])));
 
     for (node, is_confined) in [(3, true), (4, false)] {
@@ -56,10 +70,15 @@ fn a_confined_chunk_waits_while_the_other_host_is_full() {
 
 #[test]
 fn only_some_changes_of_the_hosts_can_confine_chunks() {
-    let confines = |before: &[u64], after: &[u64]| layout(after, 8).may_have_confined(&layout(before, 8));
+    let confines =
+        |before: &[u64], after: &[u64]| layout(after, 8).may_have_confined(&layout(before, 8));
     assert!(confines(&[], &[1, 1, 2]), "a new leader knows nothing");
     assert!(confines(&[1, 1], &[1, 1, 2]) && confines(&[1, 1, 2, 3], &[1, 1, 1, 3]));
-    assert!(!confines(&[], &[1, 2, 3]) && !confines(&[], &[1, 1, 1]) && !confines(&[1, 1, 2], &[1, 1, 2, 3, 3]));
+    assert!(
+        !confines(&[], &[1, 2, 3])
+            && !confines(&[], &[1, 1, 1])
+            && !confines(&[1, 1, 2], &[1, 1, 2, 3, 3])
+    );
     assert!(layout(&[1, 1, 2], 8).may_have_confined(&layout(&[1, 1, 2], 1)));
 }
 
@@ -71,7 +90,10 @@ fn the_spread_is_checked_only_after_a_whole_search_has_found_nothing() {
 
     schedule.observe_layout(layout(&[1, 1, 1], 8));
     assert!(schedule.spread(&layout(&[1, 1, 1], 8), &backlog).is_checked);
-    assert!(!schedule.spread(&two_hosts, &backlog).is_checked, "the second host is not observed yet");
+    assert!(
+        !schedule.spread(&two_hosts, &backlog).is_checked,
+        "the second host is not observed yet"
+    );
 
     schedule.observe_layout(two_hosts.clone());
     let group = on_first_nodes(1).0;

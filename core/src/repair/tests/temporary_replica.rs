@@ -8,7 +8,13 @@ use super::*;
 fn hosts(change: impl Fn(u64, NodeFacts) -> NodeFacts) -> KnownNodes {
     let node = |node: u64| {
         let health = if node > 6 { Health::Dead } else { Health::Alive };
-        (NodeId(node), change(node, NodeFacts { domains: Domains([0, 0, node.div_ceil(3)]), health, ..alive() }))
+        (
+            NodeId(node),
+            change(
+                node,
+                NodeFacts { domains: Domains([0, 0, node.div_ceil(3)]), health, ..alive() },
+            ),
+        )
     };
     (1..=9).map(node).collect()
 }
@@ -16,7 +22,11 @@ fn hosts(change: impl Fn(u64, NodeFacts) -> NodeFacts) -> KnownNodes {
 /// Plans the repair of a chunk on the nodes `holders` that has needed repair for `wait_time`.
 ///
 /// Returns the hosts that get a new replica, and the reasons why other replicas must wait.
-fn plan_repair(nodes: &KnownNodes, holders: &[u64], wait_time: Duration) -> (Vec<u64>, Vec<WaitReason>) {
+fn plan_repair(
+    nodes: &KnownNodes,
+    holders: &[u64],
+    wait_time: Duration,
+) -> (Vec<u64>, Vec<WaitReason>) {
     let replicas: Vec<_> = holders.iter().copied().map(on).collect();
     let (group, _) = group(1, vec![chunk(1, 0, &replicas)]);
     let plan = plan_for(&[(group, HOUR - wait_time)], nodes, &mut OrderLeases::default());
@@ -33,13 +43,25 @@ fn a_second_copy_on_a_host_is_made_late_and_only_with_plenty_of_space() {
 
     let half_full = hosts(|_, facts| NodeFacts { chunk_bytes: facts.available_bytes, ..facts });
     assert_eq!(plan_repair(&half_full, &[1, 4, 7], HOUR), (vec![], vec![WaitReason::HostsTooFull]));
-    assert_eq!(plan_repair(&half_full, &[1, 2, 7], Duration::ZERO), (vec![2], vec![]), "another host does not wait");
+    assert_eq!(
+        plan_repair(&half_full, &[1, 2, 7], Duration::ZERO),
+        (vec![2], vec![]),
+        "another host does not wait"
+    );
 }
 
 #[test]
 fn a_single_copy_gets_a_second_one_on_its_host_at_once() {
-    let one_left = hosts(|node, facts| if node > 3 { NodeFacts { health: Health::Dead, ..facts } } else { facts });
-    assert_eq!(plan_repair(&one_left, &[1, 4, 7], Duration::ZERO), (vec![1], vec![WaitReason::HostAwaited]));
+    let one_left =
+        hosts(
+            |node, facts| {
+                if node > 3 { NodeFacts { health: Health::Dead, ..facts } } else { facts }
+            },
+        );
+    assert_eq!(
+        plan_repair(&one_left, &[1, 4, 7], Duration::ZERO),
+        (vec![1], vec![WaitReason::HostAwaited])
+    );
 }
 
 #[test]

@@ -61,7 +61,8 @@ pub struct ListGrants {
 
 /// Lists a page of the grants that apply to a file or directory, nearest first.
 ///
-/// A caller without the right `manage` there sees only its own grants and its groups' grants. An empty page ends the list.
+/// A caller without the right `manage` there sees only its own grants and its groups' grants. An
+/// empty page ends the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShowGrants {
     /// The file or directory.

@@ -14,7 +14,8 @@ pub struct ReadBackup {
 /// A position in a backup of the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupPosition {
-    /// The index of the last log entry in the snapshot that the backup begins with; absent if it has no snapshot.
+    /// The index of the last log entry in the snapshot that the backup begins with; absent if it
+    /// has no snapshot.
     pub snapshot: Option<u64>,
     /// Number of bytes of the snapshot that were sent.
     pub offset: u64,
@@ -38,7 +39,8 @@ pub struct BackupPage {
 
 /// Discards the chunks that belong to other histories of the metadata.
 ///
-/// Storage nodes then delete them, after which no backup can bring their files back. The request is idempotent.
+/// Storage nodes then delete them, after which no backup can bring their files back. The request is
+/// idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscardUnknown {
     /// The current history. The request is refused if there has been another recovery since.

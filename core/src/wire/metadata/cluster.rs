@@ -60,8 +60,8 @@ pub struct RemoveMetadataNode {
 /// Lists the nodes of the cluster. Only the metadata leader answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListNodes {
-    /// The page starts after this storage node. If absent, the first page is returned, which also has the metadata
-    /// nodes.
+    /// The page starts after this storage node. If absent, the first page is returned, which also
+    /// has the metadata nodes.
     pub after: Option<NodeId>,
 }
 
@@ -112,11 +112,14 @@ pub struct MetadataNodeInfo {
     pub term: u64,
     /// The index of the last Raft log entry that this node has stored, if the leader knows it.
     pub matched: Option<u64>,
-    /// Milliseconds since this node last acknowledged a message of the leader, if the leader knows it.
+    /// Milliseconds since this node last acknowledged a message of the leader, if the leader knows
+    /// it.
     pub silent_ms: Option<u64>,
-    /// True if the metadata node can vote in Raft. A node that lost its log can vote again once it has caught up.
+    /// True if the metadata node can vote in Raft. A node that lost its log can vote again once it
+    /// has caught up.
     pub votes: bool,
-    /// True if this node's metadata differs from the other members', because of a bug or a hardware defect.
+    /// True if this node's metadata differs from the other members', because of a bug or a hardware
+    /// defect.
     pub differs: bool,
     /// The node's fault, if it has one other than not responding.
     pub fault: Option<MemberFault>,
@@ -158,15 +161,18 @@ impl fmt::Display for MemberFault {
             MemberFault::DiskHangs => f.write_str("cannot store log entries: its disk hangs"),
             MemberFault::Stalled => f.write_str("responds, but stores no log entries; see its log"),
             MemberFault::HasLostEntries => f.write_str(
-                "has committed changes that the leader lacks, and may have their only copy; keep its data directory, \
-                 and see `dfs-cli meta recover --help`",
+                "has committed changes that the leader lacks, and may have their only copy; keep \
+                 its data directory, and see `dfs-cli meta recover --help`",
             ),
-            MemberFault::RunsTwice(address) => write!(f, "runs twice; the process at {address} has no vote: stop it"),
+            MemberFault::RunsTwice(address) => {
+                write!(f, "runs twice; the process at {address} has no vote: stop it")
+            }
         }
     }
 }
 
-/// A metadata node counts as responding if it has acknowledged the leader within this many milliseconds.
+/// A metadata node counts as responding if it has acknowledged the leader within this many
+/// milliseconds.
 const RESPONDING_MS: u64 = 2_000;
 
 impl MetadataNodeInfo {
@@ -210,7 +216,8 @@ pub struct StorageNodeInfo {
     pub load: Option<StorageLoad>,
     /// The nodes that report this node as slow, with their measurements.
     pub slow_for: Vec<(NodeId, SlowPeer)>,
-    /// True if a third of the other nodes, and at least two, report this node as slow. It then gets less work.
+    /// True if a third of the other nodes, and at least two, report this node as slow. It then gets
+    /// less work.
     pub slow: bool,
     /// Present if the node is alive, but other storage nodes cannot reach it.
     pub unreachable: Option<Unreachable>,
@@ -230,7 +237,8 @@ impl StorageNodeInfo {
     /// Returns the reported fault of the node's disk, unless the node is alive and accepts chunks.
     #[must_use]
     pub fn disk_fault(&self) -> Option<&DiskFault> {
-        let is_working = self.health == Health::Alive && self.load.is_some_and(|load| !load.refuses_chunks);
+        let is_working =
+            self.health == Health::Alive && self.load.is_some_and(|load| !load.refuses_chunks);
         if is_working {
             return None;
         }
@@ -259,17 +267,22 @@ pub struct StorageLoad {
     pub refuses_chunks: bool,
     /// True if the node's disk does not respond.
     pub disk_hangs: bool,
-    /// True if the node has not compared its chunks with the metadata since its start. Some may be missing.
+    /// True if the node has not compared its chunks with the metadata since its start. Some may be
+    /// missing.
     pub is_unchecked: bool,
-    /// Size of the node's last backup of the metadata in bytes; zero if its process has not stored any.
+    /// Size of the node's last backup of the metadata in bytes; zero if its process has not stored
+    /// any.
     pub backup_bytes: u64,
-    /// True if the node should keep backups of the metadata, and the last one did not fit on its disk.
+    /// True if the node should keep backups of the metadata, and the last one did not fit on its
+    /// disk.
     pub lacks_space_for_backup: bool,
     /// Number of replicas that the node still has to make on other nodes, or to report.
     pub pending_copies: u64,
-    /// Milliseconds since the node last stored a metadata backup; absent if this process has stored none.
+    /// Milliseconds since the node last stored a metadata backup; absent if this process has stored
+    /// none.
     pub backup_age_ms: Option<u64>,
-    /// Number of chunks on the node that belong to an earlier history of the metadata. They are kept.
+    /// Number of chunks on the node that belong to an earlier history of the metadata. They are
+    /// kept.
     pub unknown_chunks: u64,
     /// The disk space that `unknown_chunks` use, in bytes.
     pub unknown_bytes: u64,
@@ -332,7 +345,8 @@ pub struct ClusterSummary {
     pub cluster_time: ClusterTime,
     /// Number of live storage nodes that have a recent backup of the metadata.
     pub backups: u32,
-    /// Milliseconds since the latest backup of the metadata; absent if no live storage node has stored one.
+    /// Milliseconds since the latest backup of the metadata; absent if no live storage node has
+    /// stored one.
     pub backup_age_ms: Option<u64>,
     /// Number of metadata nodes in the cluster.
     pub metadata_nodes: u32,
@@ -340,15 +354,19 @@ pub struct ClusterSummary {
     pub metadata_responding: u32,
     /// The metadata nodes that do not respond, have no vote, or have another fault.
     pub metadata_troubled: Vec<MetadataNodeInfo>,
-    /// Total size of the deleted and replaced files that can be restored, in bytes and without replication.
+    /// Total size of the deleted and replaced files that can be restored, in bytes and without
+    /// replication.
     pub restorable_bytes: u64,
     /// Time for which deleted and replaced files can be restored, in milliseconds.
     pub delete_grace_ms: u64,
-    /// Total size of the freed blobs that storage nodes have not deleted yet, in bytes and before replication.
+    /// Total size of the freed blobs that storage nodes have not deleted yet, in bytes and before
+    /// replication.
     pub pending_deletion_bytes: u64,
-    /// Why the freed blobs are not deleted yet; absent if there are none, or if the leader has not checked yet.
+    /// Why the freed blobs are not deleted yet; absent if there are none, or if the leader has not
+    /// checked yet.
     pub freeing_waits: Option<FreeingWait>,
-    /// Number of replicas from other histories of the metadata that live storage nodes have found so far.
+    /// Number of replicas from other histories of the metadata that live storage nodes have found
+    /// so far.
     pub unknown_chunks: u64,
     /// The disk space that `unknown_chunks` use, in bytes.
     pub unknown_bytes: u64,
@@ -356,11 +374,13 @@ pub struct ClusterSummary {
     pub storage_nodes: u32,
     /// Number of storage nodes that are alive.
     pub storage_alive: u32,
-    /// Number of storage nodes that are suspect: without a heartbeat for `suspect_after_ms`, or shutting down.
+    /// Number of storage nodes that are suspect: without a heartbeat for `suspect_after_ms`, or
+    /// shutting down.
     pub storage_suspect: u32,
     /// Number of storage nodes that are dead: without a heartbeat for `dead_after_ms`.
     pub storage_dead: u32,
-    /// Storage nodes with problems, worst first. At most [`TROUBLED_NODES_MAX`](crate::limit::TROUBLED_NODES_MAX).
+    /// Storage nodes with problems, worst first. At most
+    /// [`TROUBLED_NODES_MAX`](crate::limit::TROUBLED_NODES_MAX).
     pub storage_troubled: Vec<UnhealthyNode>,
     /// Number of storage nodes with problems that did not fit into `storage_troubled`.
     pub storage_troubled_more: u32,
@@ -370,7 +390,8 @@ pub struct ClusterSummary {
     pub file_bytes: u64,
     /// Number of open uploads.
     pub open_uploads: u64,
-    /// Total size of the file systems of all live storage nodes, in bytes. A shared file system counts once.
+    /// Total size of the file systems of all live storage nodes, in bytes. A shared file system
+    /// counts once.
     pub capacity_bytes: u64,
     /// Total space that is free for chunks on all live storage nodes, in bytes.
     pub available_bytes: u64,
@@ -384,7 +405,8 @@ pub struct ClusterSummary {
     pub repair: RepairSummary,
     /// Number of zones, racks and hosts of the storage nodes that are not draining.
     pub domains: [usize; 3],
-    /// Number of chunks, including open uploads and the trash. `repair` counts the under-replicated ones.
+    /// Number of chunks, including open uploads and the trash. `repair` counts the under-replicated
+    /// ones.
     pub chunks: u64,
     /// The transfers of all storage nodes under this leader.
     pub traffic: TrafficSample,
@@ -461,7 +483,8 @@ impl UnhealthyNode {
     #[must_use]
     pub fn is_degraded(&self) -> bool {
         let is_silent = matches!(self.health, Health::Suspect | Health::Dead);
-        self.mode == NodeMode::Active && (is_silent || self.refuses_chunks || self.unreachable.is_some())
+        self.mode == NodeMode::Active
+            && (is_silent || self.refuses_chunks || self.unreachable.is_some())
     }
 }
 

@@ -18,7 +18,8 @@ pub struct SurveyCoding {
 pub struct CodingSurvey {
     /// The amount of erasure-coded data in the whole cluster.
     pub totals: CodingTotals,
-    /// The clients seen in the last week that cannot read coded data, each with the age of its record.
+    /// The clients seen in the last week that cannot read coded data, each with the age of its
+    /// record.
     pub old_clients: Vec<(String, Duration)>,
     /// The size of the data that qualifies for parity, but has none yet.
     pub waiting_bytes: u64,
@@ -28,7 +29,8 @@ pub struct CodingSurvey {
     pub unsuitable_bytes: BTreeMap<Unsuitable, u64>,
     /// The disk space that the coded data saves, compared with replication.
     pub saved_bytes: u64,
-    /// The disk space that will be saved for the data that waits for parity, or whose parity is being built.
+    /// The disk space that will be saved for the data that waits for parity, or whose parity is
+    /// being built.
     pub saving_bytes: u64,
     /// Where the next page begins, if there is one.
     pub next: Option<BlobNumber>,

@@ -9,7 +9,8 @@ use std::fmt;
 
 /// A key, invitation or grant that gives access to the cluster.
 ///
-/// Code that lists, revokes or recovers credentials must match this enum without a wildcard, so that it cannot miss a new kind.
+/// Code that lists, revokes or recovers credentials must match this enum without a wildcard, so
+/// that it cannot miss a new kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credential {
     /// The key of a user or administrator.
@@ -48,13 +49,15 @@ impl Credential {
     #[must_use]
     pub fn id(&self) -> CredentialId {
         match self {
-            Credential::UserKey(key, _) | Credential::NodeKey(key, _) | Credential::HostKey(key, _) => {
-                CredentialId::Key(*key)
-            }
+            Credential::UserKey(key, _)
+            | Credential::NodeKey(key, _)
+            | Credential::HostKey(key, _) => CredentialId::Key(*key),
             Credential::Issuer { key, .. } => CredentialId::Issuer(*key),
             Credential::Invitation(info) => CredentialId::Invitation(info.key),
             Credential::AccessKey(info) => CredentialId::AccessKey(info.id.clone()),
-            Credential::Grant(grant) => CredentialId::Grant(grant.directory, grant.principal.clone(), grant.rights),
+            Credential::Grant(grant) => {
+                CredentialId::Grant(grant.directory, grant.principal.clone(), grant.rights)
+            }
         }
     }
 
@@ -64,12 +67,13 @@ impl Credential {
     #[must_use]
     pub fn held_key(&self) -> Option<(KeyId, &KeyHolder)> {
         match self {
-            Credential::UserKey(key, holder) | Credential::NodeKey(key, holder) | Credential::HostKey(key, holder) => {
-                Some((*key, holder))
-            }
-            Credential::Issuer { .. } | Credential::Invitation(_) | Credential::AccessKey(_) | Credential::Grant(_) => {
-                None
-            }
+            Credential::UserKey(key, holder)
+            | Credential::NodeKey(key, holder)
+            | Credential::HostKey(key, holder) => Some((*key, holder)),
+            Credential::Issuer { .. }
+            | Credential::Invitation(_)
+            | Credential::AccessKey(_)
+            | Credential::Grant(_) => None,
         }
     }
 }
@@ -77,7 +81,9 @@ impl Credential {
 impl fmt::Display for Credential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Credential::UserKey(key, holder) | Credential::NodeKey(key, holder) | Credential::HostKey(key, holder) => {
+            Credential::UserKey(key, holder)
+            | Credential::NodeKey(key, holder)
+            | Credential::HostKey(key, holder) => {
                 write!(f, "key {key} of {holder}")
             }
             Credential::Issuer { key, .. } => write!(f, "signing key {key}"),
@@ -95,9 +101,11 @@ impl fmt::Display for Credential {
 pub enum CredentialState {
     /// The cluster accepts the credential.
     Valid,
-    /// The key is unknown since a recovery. The cluster refuses it until an administrator admits it.
+    /// The key is unknown since a recovery. The cluster refuses it until an administrator admits
+    /// it.
     Waiting,
-    /// The key of a metadata node that was replaced before format level 2. It is accepted until it is revoked.
+    /// The key of a metadata node that was replaced before format level 2. It is accepted until it
+    /// is revoked.
     Replaced,
     /// The credential was revoked, either directly or together with its creator or its user.
     Revoked,
@@ -157,7 +165,8 @@ pub struct ShowAdmission {}
 /// The reply to [`ShowAdmission`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmissionWaits {
-    /// The storage nodes that have not sent back their revocation lists. Clients have to wait until they do.
+    /// The storage nodes that have not sent back their revocation lists. Clients have to wait until
+    /// they do.
     pub lists: Vec<NodeId>,
     /// Number of keys that an administrator has yet to admit.
     pub keys: u32,

@@ -18,7 +18,8 @@ pub struct NodeDescription {
     pub role: Role,
     /// The id of the node among the nodes of its role.
     pub node: NodeId,
-    /// The cluster that the node belongs to, and the newest history that it knows; absent if it has not joined.
+    /// The cluster that the node belongs to, and the newest history that it knows; absent if it has
+    /// not joined.
     pub cluster: Option<ClusterIdentity>,
     /// The version and the commit of the node's program.
     pub build: Build,
@@ -70,7 +71,8 @@ pub struct ActorInfo {
     pub name: String,
     /// True if the actor is running.
     pub running: bool,
-    /// How often the actor was restarted after a failure of its own. Restarts because of other actors are not counted.
+    /// How often the actor was restarted after a failure of its own. Restarts because of other
+    /// actors are not counted.
     pub restarts: u64,
     /// The last failure of the actor, if there was one.
     pub last_failure: Option<ActorFailure>,

@@ -33,7 +33,8 @@ pub struct ShowReplication {
 pub struct ListExtents {
     /// The revision to read.
     ///
-    /// It stays readable for at least [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS) after the file's next change, unless it is purged.
+    /// It stays readable for at least [`DISPLACED_KEPT_MS`](crate::limit::DISPLACED_KEPT_MS) after
+    /// the file's next change, unless it is purged.
     pub revision: Revision,
     /// The byte range to list. It may extend beyond the end of the file.
     pub span: FileSpan,
@@ -84,11 +85,13 @@ pub struct LocateGroups {
     pub inode: InodeId,
     /// The blob to locate.
     ///
-    /// If no readable version of the file uses this blob any more, the reader has to list the extents again.
+    /// If no readable version of the file uses this blob any more, the reader has to list the
+    /// extents again.
     pub blob: BlobNumber,
     /// The first group to return. A group has up to 16 consecutive chunks.
     pub first: GroupIndex,
-    /// Maximum number of groups on the page, up to [`LOCATE_PAGE_MAX`](crate::limit::LOCATE_PAGE_MAX).
+    /// Maximum number of groups on the page, up to
+    /// [`LOCATE_PAGE_MAX`](crate::limit::LOCATE_PAGE_MAX).
     pub limit: u32,
 }
 
@@ -166,14 +169,21 @@ impl GroupLocations {
 
     /// Returns the redundancy of a data chunk, including its parity, as a number of replicas.
     ///
-    /// That many plain replicas would survive the same number of disk failures. Zero means that the chunk cannot be read. A replica is
-    /// considered only if `counts` is true for its chunk and node.
-    pub fn worth_in_copies(&self, chunk: ChunkIndex, counts: impl Fn(ChunkIndex, NodeId) -> bool) -> u32 {
+    /// That many plain replicas would survive the same number of disk failures. Zero means that the
+    /// chunk cannot be read. A replica is considered only if `counts` is true for its chunk and
+    /// node.
+    pub fn worth_in_copies(
+        &self,
+        chunk: ChunkIndex,
+        counts: impl Fn(ChunkIndex, NodeId) -> bool,
+    ) -> u32 {
         // Failure domains do not matter here, because only the margin in disks is used.
         let holders_of = |chunk: ChunkIndex| -> Vec<Holder> {
             self.holders_beside(chunk)
                 .iter()
-                .filter(|holder| holder.worth_trying().has(chunk.slot()) && counts(chunk, holder.node))
+                .filter(|holder| {
+                    holder.worth_trying().has(chunk.slot()) && counts(chunk, holder.node)
+                })
                 .map(|holder| Holder { node: holder.node, domains: Default::default() })
                 .collect()
         };
@@ -181,7 +191,8 @@ impl GroupLocations {
         let margin = match self.parity.as_ref() {
             Some(parity) => {
                 let (stripe, index) = parity.shape.stripe_of(chunk);
-                let holders: Vec<_> = stripe.shards().map(|shard| holders_of(stripe.chunk(shard))).collect();
+                let holders: Vec<_> =
+                    stripe.shards().map(|shard| holders_of(stripe.chunk(shard))).collect();
                 margin(&holders, index)
             }
             None => margin(&[holders_of(chunk)], 0),
@@ -195,7 +206,8 @@ impl GroupLocations {
 /// [`GroupLocations`] lists the storage nodes once for the whole group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkLocation {
-    /// The epoch in which the chunk was written. A request to read the chunk must have the same epoch.
+    /// The epoch in which the chunk was written. A request to read the chunk must have the same
+    /// epoch.
     pub epoch: Epoch,
     /// The checksum of the chunk.
     pub checksum: Digest,
@@ -208,7 +220,8 @@ pub struct GroupHolder {
     pub node: NodeId,
     /// The chunks of which the node has a replica.
     pub held: ChunkMask,
-    /// The chunks whose last replica was on the node, and is damaged or missing. None of them is in `held`.
+    /// The chunks whose last replica was on the node, and is damaged or missing. None of them is in
+    /// `held`.
     pub bad: ChunkMask,
     /// The chunks whose replicas the node has verified since its process started.
     pub verified: ChunkMask,

@@ -23,7 +23,8 @@ pub struct Invite {
     pub role: InvitedRole,
     /// How many times the invitation can be used.
     pub uses: u32,
-    /// The invitation's lifetime, at most [`INVITATION_VALIDITY_MAX_MS`](crate::limit::INVITATION_VALIDITY_MAX_MS).
+    /// The invitation's lifetime, at most
+    /// [`INVITATION_VALIDITY_MAX_MS`](crate::limit::INVITATION_VALIDITY_MAX_MS).
     pub validity: Duration,
 }
 
@@ -97,7 +98,8 @@ pub struct ProbedPorts {
 /// Asks for a new certificate for the key of the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenewCertificate {
-    /// The current certificate. The leader trusts only its public key, unless the root key signed it.
+    /// The current certificate. The leader trusts only its public key, unless the root key signed
+    /// it.
     pub chain: CertificateChain,
 }
 
@@ -114,7 +116,8 @@ pub struct ListHolders {
 
 /// The periodic report that a machine's service sends to the leader.
 ///
-/// The reply lists the machine's storage nodes that are silent or refuse chunks, so that the service can test their disks.
+/// The reply lists the machine's storage nodes that are silent or refuse chunks, so that the
+/// service can test their disks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportHost {
     /// The machine's nodes. The leader stores the description if it has changed.

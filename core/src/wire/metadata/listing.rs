@@ -14,22 +14,27 @@ use serde::{Deserialize, Serialize};
 pub struct ListFiles {
     /// Lists only names that start with this text.
     ///
-    /// The text can end in the middle of a name. If it is a directory's path with a trailing slash, that directory is listed too.
+    /// The text can end in the middle of a name. If it is a directory's path with a trailing slash,
+    /// that directory is listed too.
     pub prefix: NameBytes,
-    /// Lists only entries after this one, which is the [`ListEntry::text`] of the last entry on the previous page.
+    /// Lists only entries after this one, which is the [`ListEntry::text`] of the last entry on the
+    /// previous page.
     pub after: Option<NameBytes>,
     /// Maximum number of entries on the page, up to [`LIST_PAGE_MAX`](crate::limit::LIST_PAGE_MAX).
     pub limit: u32,
 }
 
-/// Lists the files and directories directly below a prefix. Files in deeper directories are not listed.
+/// Lists the files and directories directly below a prefix. Files in deeper directories are not
+/// listed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListLevel {
     /// The directory to which the prefix and all listed names are relative.
     pub start: InodeId,
-    /// Lists only files and directories whose names start with this text. The text can end in the middle of a name.
+    /// Lists only files and directories whose names start with this text. The text can end in the
+    /// middle of a name.
     pub prefix: NameBytes,
-    /// Lists only entries after this one, which is the [`ListEntry::text`] of the last entry on the previous page.
+    /// Lists only entries after this one, which is the [`ListEntry::text`] of the last entry on the
+    /// previous page.
     pub after: Option<NameBytes>,
     /// Maximum number of entries on the page, up to [`LIST_PAGE_MAX`](crate::limit::LIST_PAGE_MAX).
     pub limit: u32,
@@ -47,7 +52,8 @@ pub struct FindEntry {
 pub struct FoundEntry {
     /// The file or directory, if there is one.
     pub entry: Option<ListEntry>,
-    /// The caller's rights on the entry. If the name does not exist, the rights that would apply to it.
+    /// The caller's rights on the entry. If the name does not exist, the rights that would apply to
+    /// it.
     pub rights: Rights,
     /// True if the name is in a bucket with versioning, whether or not it exists.
     ///
@@ -75,11 +81,13 @@ pub struct EntryPage {
 pub enum PassedName {
     /// The name is not in the snapshot. The page ended after skipping many such names.
     Absent(NameBytes),
-    /// The name is in the snapshot, but its path there is too long. The entry can still be reached by id.
+    /// The name is in the snapshot, but its path there is too long. The entry can still be reached
+    /// by id.
     TooLong(NameBytes),
 }
 
-/// Lists the trash, ordered by [`ListEntry::text`]. Items with the same name are listed newest first.
+/// Lists the trash, ordered by [`ListEntry::text`]. Items with the same name are listed newest
+/// first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListDeleted {
     /// Lists only files whose names start with this text.
@@ -103,7 +111,8 @@ pub struct DeletedPage {
 
 /// An item in the trash.
 ///
-/// To restore a removed name, use [`MakeLink`](super::MakeLink). To restore an overwritten version, copy its revision.
+/// To restore a removed name, use [`MakeLink`](super::MakeLink). To restore an overwritten version,
+/// copy its revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedFile {
     /// The file or directory, with the name that was removed.
@@ -118,7 +127,8 @@ pub struct DeletedFile {
     pub removed_ms: u64,
     /// For how much longer the file can be restored, in milliseconds of cluster time.
     pub left_ms: u64,
-    /// Time since the file's contents last changed, in milliseconds of cluster time. Absent for a directory.
+    /// Time since the file's contents last changed, in milliseconds of cluster time. Absent for a
+    /// directory.
     pub written_ms: Added<2, Option<u64>>,
 }
 

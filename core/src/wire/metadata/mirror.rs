@@ -32,8 +32,9 @@ pub struct MirrorStatus {
 
 /// Reports the activity of a *runner*, a process that updates a mirror target.
 ///
-/// The reply is a [`MirrorStatus`], whose activity names the runner that should do the work. The leader keeps these reports only in
-/// memory, to stop several machines from competing. Correctness does not depend on them, but on the session of each round.
+/// The reply is a [`MirrorStatus`], whose activity names the runner that should do the work. The
+/// leader keeps these reports only in memory, to stop several machines from competing. Correctness
+/// does not depend on them, but on the session of each round.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportMirror {
     /// The mirror's target directory.
@@ -92,7 +93,8 @@ pub struct MirrorFailure {
 
 /// Asks for the path of an inode in a snapshot.
 ///
-/// The reply is empty if the inode is not in the snapshot. The caller needs the rights `list` and `read` on the snapshot's directory.
+/// The reply is empty if the inode is not in the snapshot. The caller needs the rights `list` and
+/// `read` on the snapshot's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceInode {
     /// The inode, and the number of the snapshot.
@@ -102,7 +104,8 @@ pub struct TraceInode {
 /// The reply to [`TraceInode`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TracedInode {
-    /// One of the inode's paths, relative to the snapshot's directory. A directory's path ends with a slash.
+    /// One of the inode's paths, relative to the snapshot's directory. A directory's path ends with
+    /// a slash.
     pub name: NameBytes,
     /// The last commit that changed the file's contents.
     pub commit: Option<CommitNumber>,

@@ -3,9 +3,9 @@
 //! These requests are either read-only, or the leader has to add to them before it can log them.
 
 use super::{
-    AccessKeyId, AccessKeyInfo, AccessSecret, BucketAcl, BucketInfo, BucketName, BucketSettings, ChecksumKind,
-    CorsRule, Digests, ExtendedAttributes, FileInfo, ForwardRequest, GroupPage, Multipart, MultipartId, ObjectKey,
-    ObjectLock, ObjectVersion, PartInfo, Rights, Signer,
+    AccessKeyId, AccessKeyInfo, AccessSecret, BucketAcl, BucketInfo, BucketName, BucketSettings,
+    ChecksumKind, CorsRule, Digests, ExtendedAttributes, FileInfo, ForwardRequest, GroupPage,
+    Multipart, MultipartId, ObjectKey, ObjectLock, ObjectVersion, PartInfo, Rights, Signer,
 };
 use crate::format::Added;
 use crate::id::InodeId;
@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 
 /// A request that a gateway sends on behalf of an S3 user.
 ///
-/// The leader looks up the access key each time. The gateway receives the reply to the inner request.
+/// The leader looks up the access key each time. The gateway receives the reply to the inner
+/// request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServeSigned {
     /// The signer of the S3 request, whose rights apply.
@@ -28,11 +29,13 @@ pub struct ServeSigned {
 
 /// Like [`ServeSigned`], for a change that the leader must refuse if it arrives late.
 ///
-/// The gateway confirms that its S3 client was still waiting at the leader's time `seen`. A client that timed out may have written a
-/// newer value through another gateway, and a delayed change must not overwrite that value.
+/// The gateway confirms that its S3 client was still waiting at the leader's time `seen`. A client
+/// that timed out may have written a newer value through another gateway, and a delayed change must
+/// not overwrite that value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServeAwaited {
-    /// The latest leader time that the gateway received in a [`Refusal::Late`], or the default if none.
+    /// The latest leader time that the gateway received in a [`Refusal::Late`], or the default if
+    /// none.
     pub seen: LeaderTime,
     /// The change.
     pub signed: ServeSigned,
@@ -50,20 +53,26 @@ pub struct LeaderTime {
 impl LeaderTime {
     /// Checks that this reading is recent.
     ///
-    /// A reading from another term never counts as recent, because cluster time stops while there is no leader.
+    /// A reading from another term never counts as recent, because cluster time stops while there
+    /// is no leader.
     ///
     /// # Errors
     /// [`Refusal::Late`].
     pub fn check_recent(self, now: LeaderTime) -> Result<(), Refusal> {
         let age_ms = now.time.0.checked_sub(self.time.0);
         let is_recent = age_ms.is_some_and(|age_ms| age_ms <= AWAITED_CHANGE_AGE_MAX_MS);
-        if self.leadership == now.leadership && is_recent { Ok(()) } else { Err(Refusal::Late { now }) }
+        if self.leadership == now.leadership && is_recent {
+            Ok(())
+        } else {
+            Err(Refusal::Late { now })
+        }
     }
 }
 
 /// Creates or imports an access key.
 ///
-/// Users can create their own keys. Importing a key, or creating one for another user, needs an administrator.
+/// Users can create their own keys. Importing a key, or creating one for another user, needs an
+/// administrator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateAccessKey {
     /// The id, usually from [`AccessKeyId::from_random`].
@@ -93,7 +102,8 @@ pub struct FetchAccessKey {
 /// Lists a page of access keys, ordered by user and id. An empty page ends the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListAccessKeys {
-    /// The user whose keys are listed. If absent, administrators get all keys, and other users get their own.
+    /// The user whose keys are listed. If absent, administrators get all keys, and other users get
+    /// their own.
     pub user: Option<String>,
     /// The user and the id of the last key on the previous page.
     pub after: Option<(String, AccessKeyId)>,
@@ -121,7 +131,8 @@ pub struct FoundBucket {
     pub rights: Rights,
     /// The part of [`BucketDetails::acl`] for the groups `anonymous` and `everyone`.
     pub public: BucketAcl,
-    /// The bucket's CORS rules. They are included because browsers send preflight requests without an access key.
+    /// The bucket's CORS rules. They are included because browsers send preflight requests without
+    /// an access key.
     pub cors: Vec<CorsRule>,
     /// True if the caller may not list the bucket, but has a grant on a directory in it.
     pub has_grant_below: Added<2, bool>,
@@ -156,8 +167,8 @@ pub struct ListBuckets {
 
 /// Looks up a version of an object. Needs `read`.
 ///
-/// Fails with [`NotFound`](crate::refusal::Refusal::NotFound) if the key has no version at all, or with
-/// [`NoSuchVersion`](super::BucketRefusal::NoSuchVersion).
+/// Fails with [`NotFound`](crate::refusal::Refusal::NotFound) if the key has no version at all, or
+/// with [`NoSuchVersion`](super::BucketRefusal::NoSuchVersion).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenObject {
     /// The object's key.
@@ -166,7 +177,8 @@ pub struct OpenObject {
     pub version: Option<ObjectVersion>,
     /// The parts to describe in the reply.
     pub parts: PartRange,
-    /// True if the caller will read the data. The reply then locates the chunks, if the file has only one group.
+    /// True if the caller will read the data. The reply then locates the chunks, if the file has
+    /// only one group.
     pub locates: bool,
 }
 
@@ -190,9 +202,11 @@ pub struct OpenedObject {
     pub extended: ExtendedAttributes,
     /// The object lock of the version.
     pub lock: ObjectLock,
-    /// The file with the data, without its extended attributes. Absent for a directory or a delete marker.
+    /// The file with the data, without its extended attributes. Absent for a directory or a delete
+    /// marker.
     pub file: Option<FileInfo>,
-    /// The number of parts. Zero unless a multipart upload to this key created the object's current data.
+    /// The number of parts. Zero unless a multipart upload to this key created the object's current
+    /// data.
     pub part_count: u16,
     /// The requested parts.
     pub parts: Vec<PartInfo>,
@@ -228,7 +242,8 @@ pub struct KeySelection {
     pub prefix: String,
     /// Groups keys as in S3, unless it is empty.
     ///
-    /// Keys that contain the delimiter after `prefix` are listed as one common prefix, up to and including the delimiter.
+    /// Keys that contain the delimiter after `prefix` are listed as one common prefix, up to and
+    /// including the delimiter.
     pub delimiter: String,
     /// Only keys and common prefixes after this text. Empty for all.
     pub after: String,
@@ -276,7 +291,8 @@ pub struct ListObjects {
 pub struct ListVersions {
     /// The keys to list.
     pub keys: KeySelection,
-    /// If present, the listing begins with the versions of `keys.after` that are older than this one.
+    /// If present, the listing begins with the versions of `keys.after` that are older than this
+    /// one.
     pub after: Option<ObjectVersion>,
 }
 
@@ -285,7 +301,8 @@ pub struct ListVersions {
 pub struct ListMultiparts {
     /// The keys to list.
     pub keys: KeySelection,
-    /// If present, the listing begins with the uploads of `keys.after` that are newer than this one.
+    /// If present, the listing begins with the uploads of `keys.after` that are newer than this
+    /// one.
     pub after: Option<MultipartId>,
 }
 
@@ -330,7 +347,10 @@ mod tests {
 
     #[test]
     fn only_a_recent_reading_of_the_same_leader_admits_a_change() {
-        let at = |leadership, time| LeaderTime { leadership: LeadershipId(leadership), time: ClusterTime(time) };
+        let at = |leadership, time| LeaderTime {
+            leadership: LeadershipId(leadership),
+            time: ClusterTime(time),
+        };
         let now = at(7, 9000);
 
         assert_eq!([at(7, 4000), now].map(|seen| seen.check_recent(now)), [Ok(()), Ok(())]);

@@ -31,7 +31,8 @@ pub struct CountedCopies {
     pub files: Vec<FileAtRisk>,
     /// Where the next page begins; absent after the last one.
     pub next: Option<ScanCursor>,
-    /// References at risk that `totals` excludes, because they raise no alarm or do not block a drain.
+    /// References at risk that `totals` excludes, because they raise no alarm or do not block a
+    /// drain.
     pub others: Added<2, Vec<FileAtRisk>>,
 }
 
@@ -80,8 +81,12 @@ impl fmt::Display for FileAtRisk {
         match (self.reference(), self.kind) {
             (Some(reference), _) => reference.fmt(f),
             (None, FileKind::Named) => self.name.fmt(f),
-            (None, FileKind::Upload) => f.pad(&format!("{}{}", self.name, ReferenceRole::Upload.suffix())),
-            (None, FileKind::Removed) => f.pad(&format!("{}{}", self.name, ReferenceRole::Trash.suffix())),
+            (None, FileKind::Upload) => {
+                f.pad(&format!("{}{}", self.name, ReferenceRole::Upload.suffix()))
+            }
+            (None, FileKind::Removed) => {
+                f.pad(&format!("{}{}", self.name, ReferenceRole::Trash.suffix()))
+            }
         }
     }
 }
@@ -90,7 +95,8 @@ impl fmt::Display for FileAtRisk {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListDegradedFiles {}
 
-/// The reply to [`ListDegradedFiles`]. It is empty until the leader knows which storage nodes are dead.
+/// The reply to [`ListDegradedFiles`]. It is empty until the leader knows which storage nodes are
+/// dead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DegradedFiles {
     /// The files, ordered by their number of live replicas, lowest first.
@@ -125,7 +131,8 @@ impl LackingChunks {
         self.0.iter().sum()
     }
 
-    /// Returns the number of live replicas of the worst chunk, or `None` if no chunk lacks replicas.
+    /// Returns the number of live replicas of the worst chunk, or `None` if no chunk lacks
+    /// replicas.
     #[must_use]
     pub fn fewest_live(&self) -> Option<usize> {
         self.0.iter().position(|chunks| *chunks > 0)
@@ -154,7 +161,8 @@ pub enum FileKind {
 impl FileKind {
     /// Returns the kind and name of a reference for format level 1, which has fewer kinds.
     ///
-    /// If that level lacks the kind, the name gets a suffix, so that an older version is not mistaken for the current one.
+    /// If that level lacks the kind, the name gets a suffix, so that an older version is not
+    /// mistaken for the current one.
     #[must_use]
     pub fn of(reference: &BlobReference) -> (FileKind, FileName) {
         let name = reference.name.clone();
@@ -164,7 +172,8 @@ impl FileKind {
             ReferenceKind::Trash | ReferenceKind::Displaced => (FileKind::Removed, name),
             ReferenceKind::OlderVersion | ReferenceKind::Part | ReferenceKind::Held => {
                 // If the suffix makes the name invalid, identify the file by its inode instead.
-                let suffixed_name = FileName::new([name.as_bytes(), reference.role.suffix().as_bytes()].concat());
+                let suffixed_name =
+                    FileName::new([name.as_bytes(), reference.role.suffix().as_bytes()].concat());
                 let fallback = reference.id.inode().map_or(name, FileName::of_nameless);
                 (FileKind::Named, suffixed_name.unwrap_or(fallback))
             }
@@ -177,13 +186,15 @@ impl FileKind {
 pub struct ChunkTotals {
     /// Number of chunks that were checked.
     pub chunks: u64,
-    /// Number of chunks with fewer live replicas than they should have, including those without any.
+    /// Number of chunks with fewer live replicas than they should have, including those without
+    /// any.
     pub under_replicated: u64,
     /// Total size of the under-replicated chunks in bytes, without replication.
     pub under_replicated_bytes: u64,
     /// Number of chunks without a live replica.
     pub unavailable: u64,
-    /// Number of chunks of named files that have no live replica, except on nodes that are draining or in maintenance.
+    /// Number of chunks of named files that have no live replica, except on nodes that are draining
+    /// or in maintenance.
     pub without_active_copy: u64,
     /// Number of fully replicated chunks with a replica that should move to another failure domain.
     pub misplaced: u64,

@@ -1,4 +1,5 @@
-//! Requests that list [references](crate::model::ReferenceKind) to blobs, and find the blobs that they use.
+//! Requests that list [references](crate::model::ReferenceKind) to blobs, and find the blobs that
+//! they use.
 
 use super::{BlobReference, MultipartId, ReferenceId, ReferenceKind};
 use crate::id::{BlobNumber, GroupIndex};
@@ -41,7 +42,8 @@ impl ReferenceNames {
 /// A position in a listing of references.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReferenceCursor {
-    /// The subtree that is being listed. A caller can have grants on several subtrees below the prefix.
+    /// The subtree that is being listed. A caller can have grants on several subtrees below the
+    /// prefix.
     pub scope: NameBytes,
     /// The key of the last row that was read; empty at the start.
     pub row: Vec<u8>,
@@ -65,7 +67,8 @@ pub struct ListedReference {
     pub reference: BlobReference,
     /// The number of replicas that the reference requires.
     pub copies: u8,
-    /// The size of the reference's blobs in bytes, before redundancy. If absent, use [`ListKeptBlobs`].
+    /// The size of the reference's blobs in bytes, before redundancy. If absent, use
+    /// [`ListKeptBlobs`].
     pub stored_bytes: Option<u64>,
     /// The blob, if the reference consists of exactly one whole blob.
     pub blob: Option<KeptBlob>,
@@ -106,7 +109,8 @@ pub struct KeptBlobs {
 
 /// Locates the reported chunks of an open upload.
 ///
-/// Only the uploading user or an administrator may ask. Each group in the reply ends before its first unreported chunk.
+/// Only the uploading user or an administrator may ask. Each group in the reply ends before its
+/// first unreported chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocateOpenBlob {
     /// The blob of the upload.
@@ -115,7 +119,8 @@ pub struct LocateOpenBlob {
     pub first: GroupIndex,
 }
 
-/// Requests up to [`NAMES_PER_CONTENT_MAX`](crate::limit::NAMES_PER_CONTENT_MAX) references to a blob.
+/// Requests up to [`NAMES_PER_CONTENT_MAX`](crate::limit::NAMES_PER_CONTENT_MAX) references to a
+/// blob.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindReferences {
     /// The blob.

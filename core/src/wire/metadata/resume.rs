@@ -20,7 +20,8 @@ pub struct ResumeUpload {
     pub size: u64,
     /// The source file's modification time. It replaces the time that the earlier run recorded.
     pub source_time: FileTime,
-    /// True if the client compares all uploaded bytes with the source file. Then the modification time can differ.
+    /// True if the client compares all uploaded bytes with the source file. Then the modification
+    /// time can differ.
     pub compared: bool,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
@@ -33,7 +34,8 @@ pub struct ResumeUpload {
 pub enum FoundUpload {
     /// There is no open upload for this file name.
     Nothing,
-    /// The file name has open uploads, but none matches the request. Contains how the newest one differs.
+    /// The file name has open uploads, but none matches the request. Contains how the newest one
+    /// differs.
     Other(UploadDifference),
     /// The upload now belongs to the caller.
     Resumed(ResumedUpload),
@@ -44,8 +46,8 @@ pub enum FoundUpload {
 pub enum UploadDifference {
     /// The size of the source file differs, or was unknown when the upload was opened.
     Size,
-    /// The modification time of the source file differs, or the uploaded chunks may come from different versions of the
-    /// source file.
+    /// The modification time of the source file differs, or the uploaded chunks may come from
+    /// different versions of the source file.
     Modified,
     /// The chunk size differs.
     ChunkSize,
@@ -75,7 +77,8 @@ pub struct LocateUpload {
     pub nonce: UploadNonce,
     /// The first group to return. A group has up to 16 consecutive chunks.
     pub first: GroupIndex,
-    /// Maximum number of groups on the page, up to [`LOCATE_PAGE_MAX`](crate::limit::LOCATE_PAGE_MAX).
+    /// Maximum number of groups on the page, up to
+    /// [`LOCATE_PAGE_MAX`](crate::limit::LOCATE_PAGE_MAX).
     pub limit: u32,
 }
 
@@ -100,7 +103,8 @@ pub struct UploadGroup {
 pub struct RecordedChunk {
     /// The position of the chunk in its file, from zero.
     pub index: ChunkIndex,
-    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an epoch.
+    /// The epoch in which the chunk was written. Each new assignment of storage nodes starts an
+    /// epoch.
     pub epoch: Epoch,
     /// The length of the chunk in bytes.
     pub length: u32,

@@ -31,7 +31,8 @@ pub struct FindConflict {
     pub inode: InodeId,
     /// The lock that the client wants.
     pub lock: Lock,
-    /// If true, the leader may delay its reply while there is a conflict, for up to [`LOCK_WAIT_MS`](crate::limit::LOCK_WAIT_MS).
+    /// If true, the leader may delay its reply while there is a conflict, for up to
+    /// [`LOCK_WAIT_MS`](crate::limit::LOCK_WAIT_MS).
     pub waits: bool,
 }
 
@@ -47,7 +48,8 @@ pub struct FindUnlinked {
 /// The reply lists only files that the caller may read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindUnchanged {
-    /// The known revisions of at most [`CHECKED_INODES_MAX`](crate::limit::CHECKED_INODES_MAX) files.
+    /// The known revisions of at most [`CHECKED_INODES_MAX`](crate::limit::CHECKED_INODES_MAX)
+    /// files.
     pub revisions: Vec<Revision>,
 }
 

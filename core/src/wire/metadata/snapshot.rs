@@ -1,6 +1,7 @@
 //! Read-only requests about snapshots.
 //!
-//! Files in a snapshot are read either by id, or by a path below [`SNAPSHOTS_DIRECTORY`](super::SNAPSHOTS_DIRECTORY).
+//! Files in a snapshot are read either by id, or by a path below
+//! [`SNAPSHOTS_DIRECTORY`](super::SNAPSHOTS_DIRECTORY).
 
 use super::{FileTarget, SnapshotSchedule};
 use crate::id::{CommitNumber, InodeId, Revision};
@@ -47,19 +48,23 @@ pub struct ListSnapshots {
     pub after: Option<CommitNumber>,
 }
 
-/// Like [`OpenEntry`](super::OpenEntry), for a client that names files and directories in a snapshot by their ids.
+/// Like [`OpenEntry`](super::OpenEntry), for a client that names files and directories in a
+/// snapshot by their ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenInSnapshot {
-    /// Where the lookup starts, as returned by [`ListEntry::in_snapshot`](super::ListEntry::in_snapshot).
+    /// Where the lookup starts, as returned by
+    /// [`ListEntry::in_snapshot`](super::ListEntry::in_snapshot).
     pub start: Revision,
     /// A path relative to `start`; absent to open `start` itself.
     pub name: Option<FileName>,
 }
 
-/// Like [`ListLevel`](super::ListLevel), for a client that names directories in a snapshot by their ids.
+/// Like [`ListLevel`](super::ListLevel), for a client that names directories in a snapshot by their
+/// ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListInSnapshot {
-    /// The directory to list, as returned by [`ListEntry::in_snapshot`](super::ListEntry::in_snapshot).
+    /// The directory to list, as returned by
+    /// [`ListEntry::in_snapshot`](super::ListEntry::in_snapshot).
     pub directory: Revision,
     /// Lists only entries after this one.
     pub after: Option<NameBytes>,
@@ -76,7 +81,8 @@ pub struct DiffSnapshots {
     pub directory: FileTarget,
     /// The name of the earlier snapshot.
     pub from: String,
-    /// The name of the later snapshot. If absent, the live directory is used, which can change between pages.
+    /// The name of the later snapshot. If absent, the live directory is used, which can change
+    /// between pages.
     pub to: Option<String>,
     /// [`DiffPage::next`] of the previous page.
     pub after: Option<DiffCursor>,
@@ -105,7 +111,8 @@ pub struct DiffPage {
 pub struct Difference {
     /// The entry's path in the later state, or in the earlier state if it was removed.
     ///
-    /// The path is relative to the compared directory, and empty for that directory itself. A subdirectory's path ends with a slash.
+    /// The path is relative to the compared directory, and empty for that directory itself. A
+    /// subdirectory's path ends with a slash.
     pub name: NameBytes,
     /// How the entry changed.
     pub kind: DifferenceKind,

@@ -51,7 +51,8 @@ pub struct GroupPlacement {
     pub blob: BlobId,
     /// The position of the group in its blob, from zero.
     pub group: GroupIndex,
-    /// The epoch of this placement. It increases when other storage nodes are assigned to the group.
+    /// The epoch of this placement. It increases when other storage nodes are assigned to the
+    /// group.
     pub epoch: Epoch,
     /// The size of each chunk except the last one.
     pub chunk_size: ChunkSize,
@@ -59,7 +60,8 @@ pub struct GroupPlacement {
     pub write_quorum: WriteQuorum,
     /// The assigned storage nodes.
     ///
-    /// The primary of the group's chunk *i* is `nodes[i % nodes.len()]`. A client sends a chunk only to its primary.
+    /// The primary of the group's chunk *i* is `nodes[i % nodes.len()]`. A client sends a chunk
+    /// only to its primary.
     pub nodes: Vec<NodeAddress>,
     /// The failure domains of each node in `nodes`, in the same order.
     pub domains: Vec<Domains>,
@@ -72,7 +74,10 @@ impl GroupPlacement {
     ///
     /// Returns `None` if no nodes are assigned.
     #[must_use]
-    pub fn primary_and_replicas(&self, index: ChunkIndex) -> Option<(NodeAddress, Vec<NodeAddress>)> {
+    pub fn primary_and_replicas(
+        &self,
+        index: ChunkIndex,
+    ) -> Option<(NodeAddress, Vec<NodeAddress>)> {
         let primary = (index.slot() as usize).checked_rem(self.nodes.len())?;
         let mut nodes = self.nodes[primary..].iter().chain(&self.nodes[..primary]).copied();
         Some((nodes.next()?, nodes.collect()))
@@ -81,7 +86,16 @@ impl GroupPlacement {
     /// Returns the permission that the tokens grant to `client`: to write this group's chunks.
     #[must_use]
     pub fn permission<'a>(&'a self, client: &'a str) -> Permission<'a> {
-        let GroupPlacement { blob, group, epoch, chunk_size, write_quorum, ref nodes, ref domains, .. } = *self;
+        let GroupPlacement {
+            blob,
+            group,
+            epoch,
+            chunk_size,
+            write_quorum,
+            ref nodes,
+            ref domains,
+            ..
+        } = *self;
         Permission::Write { client, blob, group, epoch, chunk_size, write_quorum, nodes, domains }
     }
 
@@ -117,8 +131,8 @@ pub struct AllocateGroup {
     pub group: GroupIndex,
     /// The requested epoch.
     ///
-    /// Use [`Epoch::FIRST`] for a new group, or the current epoch plus one to get other storage nodes.
-    /// If the group has already reached this epoch, its current storage nodes are returned.
+    /// Use [`Epoch::FIRST`] for a new group, or the current epoch plus one to get other storage
+    /// nodes. If the group has already reached this epoch, its current storage nodes are returned.
     pub epoch: Epoch,
     /// Storage nodes that failed for this client. They are chosen only if there are too few others.
     pub excluded: Vec<NodeId>,
@@ -146,7 +160,8 @@ pub struct PrepareBlob {
 
 /// Like [`PrepareBlob`], but also prepares spare blobs for the sender's next small files.
 ///
-/// A spare blob can be used for any target with the same replication. The reply has at least one blob, but may have fewer than requested.
+/// A spare blob can be used for any target with the same replication. The reply has at least one
+/// blob, but may have fewer than requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrepareBlobs {
     /// The request for the first file.

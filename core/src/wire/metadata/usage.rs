@@ -1,4 +1,5 @@
-//! Requests about usage and quotas. None of them reads the tree below a directory, except [`CheckUsage`].
+//! Requests about usage and quotas. None of them reads the tree below a directory, except
+//! [`CheckUsage`].
 
 use super::{FileTarget, Quota, QuotaExcess, QuotaKind};
 use crate::format::Added;
@@ -99,15 +100,18 @@ pub struct QuotaInfo {
     pub directory: NameBytes,
     /// The limits of the quota.
     pub quota: Quota,
-    /// The usage of the tree, including older versions, parts, and deleted files that sessions hold open.
+    /// The usage of the tree, including older versions, parts, and deleted files that sessions hold
+    /// open.
     pub used: QuotaAmount,
     /// The reservations of open uploads.
     pub reserved: QuotaAmount,
     /// The directory's items in the trash. They do not count against the quota.
     pub trash: QuotaAmount,
-    /// The user, if this is a user's quota. Limits and usage then cover the user's other directories too.
+    /// The user, if this is a user's quota. Limits and usage then cover the user's other
+    /// directories too.
     pub user: Added<2, Option<String>>,
-    /// The bytes in the blobs of edited files that these files no longer use. They may reach twice the quota.
+    /// The bytes in the blobs of edited files that these files no longer use. They may reach twice
+    /// the quota.
     pub unused_bytes: Added<2, u64>,
 }
 
@@ -134,7 +138,8 @@ pub struct Space {
     pub total_bytes: u64,
     /// The free space under the tightest byte quota, or in the cluster if that is less.
     pub free_bytes: u64,
-    /// The number of entries that count against the nearest file quota, or else the number of files in the cluster.
+    /// The number of entries that count against the nearest file quota, or else the number of files
+    /// in the cluster.
     pub files: u64,
     /// How many more files the tightest file quota allows; absent if there is no such quota.
     pub free_files: Option<u64>,
@@ -171,7 +176,8 @@ pub struct UsageCursor {
     pub after: NameBytes,
     /// The sums over the entries counted so far, modulo 2⁶⁴.
     pub counted: [u64; 6],
-    /// The directory's recorded sums and ctime when counting began. Absent if they have changed since.
+    /// The directory's recorded sums and ctime when counting began. Absent if they have changed
+    /// since.
     pub recorded: Option<([u64; 6], FileTime)>,
 }
 
@@ -204,12 +210,22 @@ impl QuotaInfo {
     /// Reservations do not count, because they are temporary.
     #[must_use]
     pub fn exhausted(self) -> Option<QuotaExcess> {
-        let exhausted_limit = |kind| self.quota.limit(kind).filter(|limit| self.used.of(kind) >= *limit);
-        let (kind, limit) = QuotaKind::ALL.into_iter().find_map(|kind| Some((kind, exhausted_limit(kind)?)))?;
+        let exhausted_limit =
+            |kind| self.quota.limit(kind).filter(|limit| self.used.of(kind) >= *limit);
+        let (kind, limit) =
+            QuotaKind::ALL.into_iter().find_map(|kind| Some((kind, exhausted_limit(kind)?)))?;
 
         let used = self.used.of(kind);
         let reserved = self.reserved.of(kind);
-        Some(QuotaExcess { inode: self.inode, directory: self.directory, kind, limit, used, reserved, needed: 1 })
+        Some(QuotaExcess {
+            inode: self.inode,
+            directory: self.directory,
+            kind,
+            limit,
+            used,
+            reserved,
+            needed: 1,
+        })
     }
 
     /// Returns the percentage that is used or reserved, for the limit that is closer to full.
@@ -254,8 +270,12 @@ impl Space {
         let nearest_file_quota = quotas.iter().find(|info| info.quota.files.is_some());
 
         Space {
-            total_bytes: quotas.iter().find_map(|info| info.quota.bytes).unwrap_or(self.total_bytes),
-            free_bytes: least_free(QuotaKind::Bytes).map_or(self.free_bytes, |bytes| bytes.min(self.free_bytes)),
+            total_bytes: quotas
+                .iter()
+                .find_map(|info| info.quota.bytes)
+                .unwrap_or(self.total_bytes),
+            free_bytes: least_free(QuotaKind::Bytes)
+                .map_or(self.free_bytes, |bytes| bytes.min(self.free_bytes)),
             files: nearest_file_quota.map_or(self.files, |info| info.taken(QuotaKind::Files)),
             free_files: least_free(QuotaKind::Files),
             ..self

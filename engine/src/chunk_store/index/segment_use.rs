@@ -34,7 +34,8 @@ impl UseChanges {
     }
 
     pub fn subtract(&mut self, location: &Location) {
-        self.0.entry(location.position.segment).or_default().removed_bytes += location.layout.record_length;
+        self.0.entry(location.position.segment).or_default().removed_bytes +=
+            location.layout.record_length;
     }
 }
 
@@ -66,7 +67,11 @@ impl ChunkIndex {
     }
 
     /// Adds the new usage of each changed segment to `batch`.
-    pub(super) fn put_uses(&self, batch: &mut Batch, changes: UseChanges) -> Result<(), KeyValueError> {
+    pub(super) fn put_uses(
+        &self,
+        batch: &mut Batch,
+        changes: UseChanges,
+    ) -> Result<(), KeyValueError> {
         for (segment, UseChange { added, removed_bytes }) in changes.0 {
             let usage = self.segment_use(segment)?;
             let bytes = (usage.bytes + added.bytes).saturating_sub(removed_bytes);
@@ -76,7 +81,9 @@ impl ChunkIndex {
     }
 
     fn segment_use(&self, segment: u32) -> Result<SegmentUse, KeyValueError> {
-        self.pairs.get(&encode_key(segment))?.map_or(Ok(SegmentUse::default()), |value| decode_use(&value))
+        self.pairs
+            .get(&encode_key(segment))?
+            .map_or(Ok(SegmentUse::default()), |value| decode_use(&value))
     }
 }
 
@@ -84,7 +91,9 @@ impl ChunkIndex {
 fn put_use(batch: &mut Batch, segment: u32, usage: SegmentUse) {
     match usage.bytes {
         0 => batch.delete(encode_key(segment)),
-        bytes => batch.put(encode_key(segment), [bytes.to_le_bytes(), usage.end.to_le_bytes()].concat()),
+        bytes => {
+            batch.put(encode_key(segment), [bytes.to_le_bytes(), usage.end.to_le_bytes()].concat())
+        }
     }
 }
 
@@ -93,7 +102,10 @@ fn encode_key(segment: u32) -> Vec<u8> {
 }
 
 fn decode_key(key: &[u8]) -> Result<u32, KeyValueError> {
-    key.get(1..).and_then(|number| number.try_into().ok()).map(u32::from_be_bytes).ok_or_else(damaged)
+    key.get(1..)
+        .and_then(|number| number.try_into().ok())
+        .map(u32::from_be_bytes)
+        .ok_or_else(damaged)
 }
 
 fn decode_use(value: &[u8]) -> Result<SegmentUse, KeyValueError> {

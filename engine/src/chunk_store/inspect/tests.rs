@@ -44,16 +44,25 @@ fn flip(disk: &dyn Disk, offset: u64) {
 #[tokio::test]
 async fn the_records_of_a_running_store_are_read_from_its_segments() {
     let (_world, disk, store) = store().await;
-    store.join(StoreMembership { cluster: ClusterId(9).into(), key: StoreKey([9; 32]) }).await.unwrap();
+    store
+        .join(StoreMembership { cluster: ClusterId(9).into(), key: StoreKey([9; 32]) })
+        .await
+        .unwrap();
     let store_info = owner(&*disk).unwrap().unwrap();
-    assert_eq!((store_info.owner.store, store_info.cluster), (store.id(), Some(ClusterId(9).into())));
+    assert_eq!(
+        (store_info.owner.store, store_info.cluster),
+        (store.id(), Some(ClusterId(9).into()))
+    );
 
     let records = records(&*disk).unwrap();
     assert_eq!(records.len(), 3);
     for (number, record) in (0..).zip(&records) {
         assert_eq!(record.key, RecordKey { chunk: chunk(number), epoch: Epoch(2) });
         assert_eq!(record.whole(), Some(ChunkSums::of(&content(number, SIZE)).checksum()));
-        assert_eq!((record.length, record.end), (SIZE, record.position.offset + Layout::of(SIZE).record_length));
+        assert_eq!(
+            (record.length, record.end),
+            (SIZE, record.position.offset + Layout::of(SIZE).record_length)
+        );
     }
 }
 
@@ -69,7 +78,8 @@ async fn an_empty_disk_has_no_store_and_no_records() {
 #[tokio::test]
 async fn every_kind_of_damage_is_told_apart() {
     let (_world, disk, store) = store().await;
-    let BeginWrite::Write(mut writer) = store.begin_write(chunk(7), Epoch(1), SIZE).await.unwrap() else {
+    let BeginWrite::Write(mut writer) = store.begin_write(chunk(7), Epoch(1), SIZE).await.unwrap()
+    else {
         panic!("nobody wrote it before");
     };
     writer.write(Bytes::from(content(7, SIZE / 2))).await.unwrap();
@@ -94,21 +104,27 @@ async fn every_kind_of_damage_is_told_apart() {
 async fn sealed_bytes_that_are_not_those_of_the_tree_are_damaged() {
     let (_world, disk, store) = store().await;
 
-    // Seal a chunk with correct CRCs but wrong digests, as a node that does not check SHA-256 would.
+    // Seal a chunk with correct CRCs but wrong digests, as a node that does not check SHA-256
+    // would.
     let mut sums = ChunkSums::of(&content(8, SIZE));
     let other = ChunkSums::of(&content(9, SIZE));
     sums.digests = other.digests;
-    let BeginWrite::Write(mut writer) = store.begin_write(chunk(8), Epoch(1), SIZE).await.unwrap() else {
+    let BeginWrite::Write(mut writer) = store.begin_write(chunk(8), Epoch(1), SIZE).await.unwrap()
+    else {
         panic!("nobody wrote it before");
     };
     writer.write(Bytes::from(content(8, SIZE))).await.unwrap();
     writer.seal(&sums).await.unwrap();
 
     // Pretend that another replica with the right bytes was already verified.
-    let mut verified_sums =
-        VerifiedSums([(sums.checksum(), ChunkSums { crcs: vec![0; sums.crcs.len()], ..sums.clone() })].into());
+    let mut verified_sums = VerifiedSums(
+        [(sums.checksum(), ChunkSums { crcs: vec![0; sums.crcs.len()], ..sums.clone() })].into(),
+    );
     let record = *super::records(&*disk, &mut verified_sums).unwrap().last().unwrap();
-    assert_eq!((record.key.chunk, record.condition), (chunk(8), RecordCondition::Damaged(sums.checksum())));
+    assert_eq!(
+        (record.key.chunk, record.condition),
+        (chunk(8), RecordCondition::Damaged(sums.checksum()))
+    );
 }
 
 #[tokio::test]

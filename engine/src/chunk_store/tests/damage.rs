@@ -3,7 +3,9 @@
 use super::machine::Machine;
 use crate::chunk_store::conformance::{Place, chunk, content, get, open, open_with, put, try_open};
 use crate::chunk_store::segment::path;
-use crate::chunk_store::{BeginWrite, ChunkStore, StoreError, StoreSettings, forget_index_damage, is_index_damaged};
+use crate::chunk_store::{
+    BeginWrite, ChunkStore, StoreError, StoreSettings, forget_index_damage, is_index_damaged,
+};
 use crate::key_value::{Batch, Durability, KeyValue, KeyValueError, KeyValueView, Pair, Pairs};
 use dfs_core::checksum::ChunkSums;
 use dfs_core::id::{BlobId, ChunkId, Epoch, GroupIndex};
@@ -51,9 +53,15 @@ async fn a_flipped_bit_is_never_served() {
 async fn a_lost_index_finds_everything_behind_what_is_damaged() {
     let world = World::production("test");
     // Offsets in the header, the payload and the trailer of the first and the third record.
-    for (offset, lost_chunk) in
-        [(0, 0), (50, 0), (1000, 0), (5200, 0), (12_288 + 3, 2), (30_000, 2), (12_288 + 4096 + 150_050, 2)]
-    {
+    for (offset, lost_chunk) in [
+        (0, 0),
+        (50, 0),
+        (1000, 0),
+        (5200, 0),
+        (12_288 + 3, 2),
+        (30_000, 2),
+        (12_288 + 4096 + 150_050, 2),
+    ] {
         let machine = Machine::new();
         let store = filled(&machine, &world).await;
         store.close().await;
@@ -116,8 +124,12 @@ async fn a_start_finds_the_records_of_a_missing_or_shortened_segment() {
         }
 
         let store = open(machine.place(&world)).await;
-        let lost_records = store.list(None, 9).await.unwrap().into_iter().filter(|stored| stored.is_lost);
-        assert!(lost_records.map(|stored| stored.key.chunk).eq(lost_chunks.iter().copied().map(chunk)), "{length:?}");
+        let lost_records =
+            store.list(None, 9).await.unwrap().into_iter().filter(|stored| stored.is_lost);
+        assert!(
+            lost_records.map(|stored| stored.key.chunk).eq(lost_chunks.iter().copied().map(chunk)),
+            "{length:?}"
+        );
         assert!(store.may_have_lost_chunks());
 
         put(&store, chunk(3), Epoch(1), &content(3, 10)).await.unwrap();
@@ -125,7 +137,12 @@ async fn a_start_finds_the_records_of_a_missing_or_shortened_segment() {
         store.close().await;
 
         // Restore the segment.
-        machine.disk().open(&path(0), true).unwrap().write_at(0, &[IoSlice::new(&original_segment)]).unwrap();
+        machine
+            .disk()
+            .open(&path(0), true)
+            .unwrap()
+            .write_at(0, &[IoSlice::new(&original_segment)])
+            .unwrap();
         let store = open(machine.place(&world)).await;
         assert!(!store.may_have_lost_chunks(), "the file is back");
         assert_eq!(get(&store, chunk(2), Epoch(1)).await.unwrap(), content(2, 150_000));
@@ -156,7 +173,8 @@ async fn a_chunk_that_looks_like_records_is_not_taken_for_them() {
     let machine = Machine::new();
     let store = filled(&machine, &world).await;
 
-    // Store a copy of the segment as a chunk. The headers in the copy then lie on page boundaries, like real headers.
+    // Store a copy of the segment as a chunk. The headers in the copy then lie on page boundaries,
+    // like real headers.
     let mut copy = machine.with_file(&path(0), |bytes| bytes.clone());
     copy.truncate(256 * 1024);
     put(&store, chunk(8), Epoch(1), &copy).await.unwrap();
@@ -164,9 +182,12 @@ async fn a_chunk_that_looks_like_records_is_not_taken_for_them() {
     let chunk_count = store.load().chunk_count;
     drop(store);
 
-    // Damage the real header, so that the recovery searches the chunk's payload for the next record.
+    // Damage the real header, so that the recovery searches the chunk's payload for the next
+    // record.
     let outer_header = machine.with_file(&path(0), |bytes| {
-        let headers = (0..bytes.len()).step_by(4096).filter(|offset| bytes[*offset..].starts_with(b"DFS-REC\n"));
+        let headers = (0..bytes.len())
+            .step_by(4096)
+            .filter(|offset| bytes[*offset..].starts_with(b"DFS-REC\n"));
         let outer_header = headers.clone().nth(4).expect("the fifth record");
         assert_eq!(headers.count(), 9, "four records, the chunk's own, and four in the chunk");
         bytes[outer_header] ^= 1;
@@ -248,7 +269,10 @@ async fn a_damaged_index_is_noted_for_the_next_start() {
 
     forget_index_damage(&*machine.disk()).unwrap();
     let store = open(machine.place(&world)).await;
-    store.stored.health.fail(&KeyValueError::Damaged("a block has a wrong checksum".into()), "read the index");
+    store
+        .stored
+        .health
+        .fail(&KeyValueError::Damaged("a block has a wrong checksum".into()), "read the index");
     assert!(is_index_damaged(&*machine.disk()).unwrap());
 }
 
@@ -272,10 +296,15 @@ async fn held(store: &ChunkStore, blob: BlobId) -> usize {
 #[tokio::test]
 async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
     let world = World::production("test");
-    // Offsets in the small chunk, its trailer, the large chunk's first and last block, and its trailer.
-    for (number, offset) in
-        [(0, 1000), (0, 5200), (2, 30_000), (2, 12_288 + 4096 + 149_000), (2, 12_288 + 4096 + 150_050)]
-    {
+    // Offsets in the small chunk, its trailer, the large chunk's first and last block, and its
+    // trailer.
+    for (number, offset) in [
+        (0, 1000),
+        (0, 5200),
+        (2, 30_000),
+        (2, 12_288 + 4096 + 149_000),
+        (2, 12_288 + 4096 + 150_050),
+    ] {
         let machine = Machine::new();
         let store = filled(&machine, &world).await;
         let damaged_chunk = chunk(number);
@@ -297,9 +326,15 @@ async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
 
         // Other bytes cannot replace the damaged record.
         let longer_write = store.begin_write(damaged_chunk, Epoch(1), size + 1).await;
-        assert!(matches!(longer_write, Ok(BeginWrite::Held { .. })), "another length is another chunk");
+        assert!(
+            matches!(longer_write, Ok(BeginWrite::Held { .. })),
+            "another length is another chunk"
+        );
         let other_bytes = content(99, size);
-        assert_eq!(put(&store, damaged_chunk, Epoch(1), &other_bytes).await, Err(StoreError::OtherBytes));
+        assert_eq!(
+            put(&store, damaged_chunk, Epoch(1), &other_bytes).await,
+            Err(StoreError::OtherBytes)
+        );
         assert_eq!(get(&store, damaged_chunk, Epoch(1)).await.err(), Some(StoreError::Damaged));
 
         // The original bytes repair it.
@@ -314,7 +349,10 @@ async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
             matches!(repeated_write, Ok(BeginWrite::Held { checksum: sum, .. }) if sum == ChunkSums::of(&content(number, size)).checksum())
         );
         let load = store.load();
-        assert_eq!((load.chunk_count, load.chunk_bytes), (initial_load.chunk_count, initial_load.chunk_bytes));
+        assert_eq!(
+            (load.chunk_count, load.chunk_bytes),
+            (initial_load.chunk_count, initial_load.chunk_bytes)
+        );
 
         // The repair survives a restart, with or without the index.
         store.close().await;
@@ -323,7 +361,11 @@ async fn a_damaged_record_is_written_again_from_the_same_bytes_alone() {
                 machine.lose_index();
             }
             let store = open(machine.place(&world)).await;
-            assert_eq!(get(&store, damaged_chunk, Epoch(1)).await.unwrap(), content(number, size), "byte {offset}");
+            assert_eq!(
+                get(&store, damaged_chunk, Epoch(1)).await.unwrap(),
+                content(number, size),
+                "byte {offset}"
+            );
             assert_eq!(store.load().chunk_count, initial_load.chunk_count);
             assert_eq!(store.load().chunk_bytes, initial_load.chunk_bytes);
             store.close().await;
@@ -346,7 +388,10 @@ async fn a_slow_reader_of_what_was_damaged_says_nothing_of_the_record_in_its_pla
     assert_eq!(slow_reader.read(0, 150_000).await.err(), Some(StoreError::Damaged));
     slow_reader.found_damaged().await;
     assert_eq!(take_reports(&store), []);
-    assert!(matches!(store.begin_write(chunk(2), Epoch(1), 150_000).await, Ok(BeginWrite::Held { .. })));
+    assert!(matches!(
+        store.begin_write(chunk(2), Epoch(1), 150_000).await,
+        Ok(BeginWrite::Held { .. })
+    ));
 }
 
 #[tokio::test]
@@ -388,7 +433,10 @@ async fn a_record_that_was_written_again_survives_a_power_cut_at_any_step() {
             put(&store, chunk(2), Epoch(1), &content(2, 150_000)).await.unwrap();
             assert_eq!(store.load().chunk_count, 4);
             for (number, size) in [(0, 5000), (1, 3000), (2, 150_000), (3, 10)] {
-                assert_eq!(get(&store, chunk(number), Epoch(1)).await.unwrap(), content(number, size));
+                assert_eq!(
+                    get(&store, chunk(number), Epoch(1)).await.unwrap(),
+                    content(number, size)
+                );
             }
         }
 

@@ -36,7 +36,10 @@ fn bytes_in_segments(machine: &Machine) -> u64 {
     let disk = machine.disk();
     let used_pages = |name: &String| {
         machine.with_file(&format!("segments/{name}"), |bytes| {
-            bytes.chunks(PAGE_BYTES as usize).filter(|page| page.iter().any(|byte| *byte != 0)).count() as u64
+            bytes
+                .chunks(PAGE_BYTES as usize)
+                .filter(|page| page.iter().any(|byte| *byte != 0))
+                .count() as u64
         })
     };
     disk.list("segments").unwrap().iter().map(used_pages).sum::<u64>() * PAGE_BYTES
@@ -78,13 +81,22 @@ async fn deleted_chunks_stay_deleted_and_free_their_space_whenever_the_power_fai
                     match get(&store, chunk(number), Epoch(1)).await {
                         Ok(bytes) => {
                             assert!(bytes == content(number, size));
-                            assert!(number > 3 || !is_deleted, "chunk {number} is back: {cut}, {seed}, {keeps_holes}");
+                            assert!(
+                                number > 3 || !is_deleted,
+                                "chunk {number} is back: {cut}, {seed}, {keeps_holes}"
+                            );
                         }
-                        Err(error) => assert!(number < 4 && error == StoreError::Missing, "{number}: {error}"),
+                        Err(error) => {
+                            assert!(number < 4 && error == StoreError::Missing, "{number}: {error}")
+                        }
                     }
                 }
                 if !keeps_holes && seed != 1 {
-                    assert_eq!(bytes_in_segments(&machine), store.load().chunk_bytes, "cut {cut}, seed {seed}");
+                    assert_eq!(
+                        bytes_in_segments(&machine),
+                        store.load().chunk_bytes,
+                        "cut {cut}, seed {seed}"
+                    );
                 }
 
                 store.delete(vec![chunk(0).blob, chunk(4).blob]).await.unwrap();
@@ -147,7 +159,8 @@ async fn where_holes_keep_their_space_the_other_chunks_move_and_survive_power_fa
         let segments = || machine.disk().list("segments").unwrap().len();
         assert_eq!(segments(), 4);
 
-        let deleted_blobs = (0..80).step_by(4).filter(|number| !is_kept(*number)).map(|number| chunk(number).blob);
+        let deleted_blobs =
+            (0..80).step_by(4).filter(|number| !is_kept(*number)).map(|number| chunk(number).blob);
         store.delete(deleted_blobs.collect()).await.unwrap();
 
         machine.cut_after(cut * 3);
@@ -169,8 +182,15 @@ async fn where_holes_keep_their_space_the_other_chunks_move_and_survive_power_fa
 
             let store = restart(&machine, &world).await.unwrap();
             for number in 0..80 {
-                let expected = if is_kept(number) { Ok(content(number, 20_000)) } else { Err(StoreError::Missing) };
-                assert!(get(&store, chunk(number), Epoch(1)).await == expected, "{number}: {cut}, {seed}");
+                let expected = if is_kept(number) {
+                    Ok(content(number, 20_000))
+                } else {
+                    Err(StoreError::Missing)
+                };
+                assert!(
+                    get(&store, chunk(number), Epoch(1)).await == expected,
+                    "{number}: {cut}, {seed}"
+                );
             }
             assert_eq!(store.load().chunk_count, 16);
         }
@@ -229,8 +249,8 @@ async fn a_blob_is_deleted_with_all_its_chunks_and_epochs_and_no_others() {
         put(&store, id(index), Epoch(1 + index % 2), &[1; 10]).await.unwrap();
     }
 
-    let neighbours =
-        [(4, u64::MAX), (5, 6), (5, 8), (6, 0)].map(|(number, random)| BlobId { number: BlobNumber(number), random });
+    let neighbours = [(4, u64::MAX), (5, 6), (5, 8), (6, 0)]
+        .map(|(number, random)| BlobId { number: BlobNumber(number), random });
     for blob in neighbours {
         put(&store, ChunkId { blob, ..id(0) }, Epoch(1), &[2; 10]).await.unwrap();
     }
@@ -264,7 +284,10 @@ async fn single_chunks_are_listed_and_deleted() {
     let bytes = records.iter().map(|chunk| chunk.bytes).sum();
     assert_eq!((store.load().chunk_count, store.load().chunk_bytes), (chunks, bytes));
 
-    let old_keys = records.iter().map(|chunk| chunk.key).filter(|key| key.chunk == chunk(1) && key.epoch == Epoch(1));
+    let old_keys = records
+        .iter()
+        .map(|chunk| chunk.key)
+        .filter(|key| key.chunk == chunk(1) && key.epoch == Epoch(1));
     assert_eq!(store.delete_records(old_keys.collect()).await.unwrap().chunks, 1);
     assert_eq!(get(&store, chunk(1), Epoch(1)).await, Err(StoreError::Missing));
     assert_eq!(get(&store, chunk(1), Epoch(2)).await.unwrap(), b"rewritten");
@@ -280,8 +303,13 @@ async fn a_chunk_is_not_deleted_while_it_is_written_and_not_damaged_once_it_is_d
     let store = open(Machine::new().place(&world)).await;
     put_all(&store).await;
 
-    let Ok(BeginWrite::Write(writer)) = store.begin_write(chunk(0), Epoch(2), 9).await else { panic!("it is free") };
-    assert_eq!(store.delete(vec![chunk(4).blob, chunk(0).blob]).await, Err(StoreError::WriteInProgress));
+    let Ok(BeginWrite::Write(writer)) = store.begin_write(chunk(0), Epoch(2), 9).await else {
+        panic!("it is free")
+    };
+    assert_eq!(
+        store.delete(vec![chunk(4).blob, chunk(0).blob]).await,
+        Err(StoreError::WriteInProgress)
+    );
     assert_eq!(store.load().chunk_count, 6);
     drop(writer);
 
@@ -308,7 +336,11 @@ async fn space_that_cannot_be_freed_delays_a_deletion_once() {
     drop(store);
     machine.restart();
     let store = open(machine.place(&world)).await;
-    assert_eq!(get(&store, chunk(0), Epoch(1)).await, Err(StoreError::Missing), "it does not come back");
+    assert_eq!(
+        get(&store, chunk(0), Epoch(1)).await,
+        Err(StoreError::Missing),
+        "it does not come back"
+    );
     assert_eq!(store.load().chunk_count, 2);
 
     machine.refuse_deallocations(false);

@@ -31,7 +31,14 @@ fn encodings_are_those_of_the_releases() {
 
 fn add_records(catalog: &mut Catalog, key: RecordKey) {
     for (state, length) in [(State::Live, 10), (State::Dead, 100_000)] {
-        let header = Header { state, owner: OWNER, key, layout: Layout::of(length), position: POSITION, sequence: 4 };
+        let header = Header {
+            state,
+            owner: OWNER,
+            key,
+            layout: Layout::of(length),
+            position: POSITION,
+            sequence: 4,
+        };
         assert_eq!(Header::decode(&header.encode(), &OWNER, POSITION), Some(header));
         catalog.bytes(format!("record of {length} bytes, header {state:?}"), header.encode());
 
@@ -45,7 +52,12 @@ fn add_records(catalog: &mut Catalog, key: RecordKey) {
 fn add_index(catalog: &mut Catalog, key: RecordKey) {
     let pairs = MemoryStores::default().open("index").unwrap();
     let index = ChunkIndex::new(OWNER.store, pairs.clone());
-    let location = Location { position: POSITION, layout: Layout::of(10), sequence: 4, checksum: Digest([5; 32]) };
+    let location = Location {
+        position: POSITION,
+        layout: Layout::of(10),
+        sequence: 4,
+        checksum: Digest([5; 32]),
+    };
     index.commit([(key, location)], &[], &Totals { chunks: 6, bytes: 7, next_segment: 8 }).unwrap();
     index.add_holes(&[IndexedRecord { key, location }]).unwrap();
     index.save_freed(9).unwrap();
@@ -67,10 +79,13 @@ fn add_index(catalog: &mut Catalog, key: RecordKey) {
 fn add_files(catalog: &mut Catalog) {
     let machine = Machine::new();
     let (cluster, key, revocations) = catalog.sample().value;
-    Identity { owner: OWNER, membership: Some(StoreMembership { cluster, key }) }.save(&*machine.disk()).unwrap();
+    Identity { owner: OWNER, membership: Some(StoreMembership { cluster, key }) }
+        .save(&*machine.disk())
+        .unwrap();
     revocation_file::save(&*machine.disk(), &[revocations]).unwrap();
 
-    // Write a very high level: every release must be able to read it in order to refuse the directory.
+    // Write a very high level: every release must be able to read it in order to refuse the
+    // directory.
     let levels = LevelRange { oldest: FormatLevel::FIRST, newest: FormatLevel(300) };
     DirectoryLevel::open(machine.disk(), levels).unwrap().raise(levels.newest).unwrap();
 

@@ -29,14 +29,18 @@ fn mutate_and_seal(bytes: &mut [u8], input: &mut Input<'_>) {
 /// Appends a record to a segment. Records can have the same key.
 fn append_record(segment: &mut Vec<u8>, input: &mut Input<'_>) {
     let payload = vec![7; [1, 100, 5000][input.below(3)]];
-    let key = RecordKey { chunk: chunk(input.below(RECORDS) as u64), epoch: Epoch(input.number() as u32) };
+    let key = RecordKey {
+        chunk: chunk(input.below(RECORDS) as u64),
+        epoch: Epoch(input.number() as u32),
+    };
     let sums = ChunkSums::of(&payload);
     let sequence = input.number();
     let start = segment.len();
     let layout = Layout::of(sums.length);
     let position = Position { segment: 0, offset: start as u64 };
 
-    let mut header = Header { state: State::Live, owner: OWNER, key, layout, position, sequence }.encode();
+    let mut header =
+        Header { state: State::Live, owner: OWNER, key, layout, position, sequence }.encode();
     let mut trailer = Trailer { key, sequence, checksum: sums.checksum(), sums }.encode();
     mutate_and_seal(&mut header, input);
     mutate_and_seal(&mut trailer, input);
@@ -87,7 +91,8 @@ fn a_record_of_an_unknown_version_keeps_the_store_from_starting_and_is_not_chang
     let key = RecordKey { chunk: chunk(0), epoch: Epoch(1) };
     let layout = Layout::of(100);
     let position = Position { segment: 0, offset: 0 };
-    let mut header = Header { state: State::Live, owner: OWNER, key, layout, position, sequence: 1 }.encode();
+    let mut header =
+        Header { state: State::Live, owner: OWNER, key, layout, position, sequence: 1 }.encode();
 
     // Raise the version, and recompute the CRC.
     header[8] += 1;

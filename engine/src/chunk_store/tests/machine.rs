@@ -1,6 +1,8 @@
 //! A simulated machine whose power can fail. Its disk and index track which writes are durable.
 //!
-//! The machine counts every operation that changes its state, and the power fails during the operation that the test chose. A crash then randomly keeps, loses or tears each write that was not durable. Handles from before a crash no longer work.
+//! The machine counts every operation that changes its state, and the power fails during the
+//! operation that the test chose. A crash then randomly keeps, loses or tears each write that was
+//! not durable. Handles from before a crash no longer work.
 
 mod defect;
 mod index;
@@ -24,7 +26,8 @@ pub struct Machine(Arc<Mutex<State>>);
 
 /// The state of a machine.
 ///
-/// File names and index pairs exist in three forms: as the process sees them, as they are on the disk (`durable_*`), and as the changes that are not synced yet (`pending_*`).
+/// File names and index pairs exist in three forms: as the process sees them, as they are on the
+/// disk (`durable_*`), and as the changes that are not synced yet (`pending_*`).
 #[derive(Clone)]
 struct State {
     /// Grows with each crash or restart, which invalidates the older handles.
@@ -82,7 +85,8 @@ struct CrashRng(u64);
 
 impl CrashRng {
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.0 =
+            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         self.0 >> 33
     }
 }
@@ -171,7 +175,8 @@ impl Machine {
             file.bytes.clone_from(&file.durable);
         }
 
-        // Name changes and index batches reach the disk in order, so a random prefix of each survives.
+        // Name changes and index batches reach the disk in order, so a random prefix of each
+        // survives.
         let name_changes = std::mem::take(&mut state.pending_names);
         let surviving_changes = random.next() as usize % (name_changes.len() + 1);
         for change in name_changes.into_iter().take(surviving_changes) {
@@ -247,7 +252,11 @@ impl Machine {
     }
 
     /// Runs `work` on the state. Fails if the power is off or the caller's handle is stale.
-    fn with<T>(&self, incarnation: u64, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+    fn with<T>(
+        &self,
+        incarnation: u64,
+        work: impl FnOnce(&mut State) -> io::Result<T>,
+    ) -> io::Result<T> {
         let mut state = self.0.lock();
         if !state.power || state.incarnation != incarnation {
             return Err(io::Error::other("the power is off"));
@@ -256,7 +265,11 @@ impl Machine {
     }
 
     /// Runs `work` as a counted operation. Fails if the power fails during it.
-    fn change<T>(&self, incarnation: u64, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+    fn change<T>(
+        &self,
+        incarnation: u64,
+        work: impl FnOnce(&mut State) -> io::Result<T>,
+    ) -> io::Result<T> {
         self.with(incarnation, |state| {
             state.operations += 1;
             if state.cut_at != Some(state.operations) {
@@ -306,7 +319,8 @@ impl FileChange {
 
         for (number, sector) in data.chunks(SECTOR).enumerate() {
             if random.next().is_multiple_of(2) {
-                FileChange::Write { offset: offset + number * SECTOR, data: sector.to_vec() }.apply(bytes);
+                FileChange::Write { offset: offset + number * SECTOR, data: sector.to_vec() }
+                    .apply(bytes);
             }
         }
     }
@@ -337,7 +351,8 @@ impl NameChange {
 
     /// Returns the directory whose sync makes this change durable.
     fn directory(&self) -> &str {
-        let (NameChange::Create(name, _) | NameChange::Rename(name, _) | NameChange::Remove(name)) = self;
+        let (NameChange::Create(name, _) | NameChange::Rename(name, _) | NameChange::Remove(name)) =
+            self;
         name.rsplit_once('/').map_or("", |(directory, _)| directory)
     }
 }
@@ -359,7 +374,8 @@ impl MachineDisk {
 
 impl Disk for MachineDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
-        let existing_inode = self.machine.with(self.incarnation, |state| Ok(state.names.get(path).copied()))?;
+        let existing_inode =
+            self.machine.with(self.incarnation, |state| Ok(state.names.get(path).copied()))?;
         let inode = match existing_inode {
             Some(inode) => inode,
             None if !create => return Err(io::ErrorKind::NotFound.into()),
@@ -373,7 +389,11 @@ impl Disk for MachineDisk {
             })?,
         };
 
-        Ok(Arc::new(MachineFile { machine: self.machine.clone(), incarnation: self.incarnation, inode }))
+        Ok(Arc::new(MachineFile {
+            machine: self.machine.clone(),
+            incarnation: self.incarnation,
+            inode,
+        }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -394,7 +414,12 @@ impl Disk for MachineDisk {
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
         let prefix = format!("{path}/");
         self.machine.with(self.incarnation, |state| {
-            Ok(state.names.keys().filter_map(|name| name.strip_prefix(&prefix)).map(str::to_owned).collect())
+            Ok(state
+                .names
+                .keys()
+                .filter_map(|name| name.strip_prefix(&prefix))
+                .map(str::to_owned)
+                .collect())
         })
     }
 
@@ -423,7 +448,10 @@ impl Disk for MachineDisk {
             if std::mem::replace(&mut state.locked, true) {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
-            Ok(DiskLock::new(Unlock { machine: self.machine.clone(), incarnation: self.incarnation }))
+            Ok(DiskLock::new(Unlock {
+                machine: self.machine.clone(),
+                incarnation: self.incarnation,
+            }))
         })
     }
 }
@@ -512,7 +540,11 @@ impl DiskFile for MachineFile {
 
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
         let end = (offset + length) as usize;
-        if (self.length()? as usize) < end { self.change(FileChange::Length(end), end) } else { Ok(()) }
+        if (self.length()? as usize) < end {
+            self.change(FileChange::Length(end), end)
+        } else {
+            Ok(())
+        }
     }
 
     fn deallocate(&self, offset: u64, length: u64) -> io::Result<bool> {

@@ -27,13 +27,17 @@ async fn write_series(store: &ChunkStore, world: &World) -> [bool; SIZES.len()] 
     let mut acknowledged = [false; SIZES.len()];
     for first in (0..SIZES.len()).step_by(3) {
         // Abandon a write shortly before its end.
-        if let Ok(BeginWrite::Write(mut writer)) = store.begin_write(chunk(50), Epoch(1), 600_000).await {
+        if let Ok(BeginWrite::Write(mut writer)) =
+            store.begin_write(chunk(50), Epoch(1), 600_000).await
+        {
             let _ = writer.write(Bytes::from(vec![5; 590_000])).await;
         }
 
         let tasks = [first, first + 1, first + 2].map(|number| {
             let store = store.clone();
-            world.scope.spawn_request(async move { put(&store, chunk(number as u64), Epoch(1), &bytes(number)).await })
+            world.scope.spawn_request(async move {
+                put(&store, chunk(number as u64), Epoch(1), &bytes(number)).await
+            })
         });
 
         // Save a checkpoint while the three writes run.
@@ -51,7 +55,9 @@ async fn write_series(store: &ChunkStore, world: &World) -> [bool; SIZES.len()] 
 async fn check(store: &ChunkStore, acknowledged: &[bool]) {
     for (number, acknowledged) in acknowledged.iter().enumerate() {
         match get(store, chunk(number as u64), Epoch(1)).await {
-            Ok(stored_bytes) => assert!(stored_bytes == bytes(number), "chunk {number} has other bytes"),
+            Ok(stored_bytes) => {
+                assert!(stored_bytes == bytes(number), "chunk {number} has other bytes")
+            }
             Err(StoreError::Missing) if !acknowledged => {}
             Err(error) => panic!("chunk {number}, acknowledged: {acknowledged}: {error}"),
         }
@@ -149,8 +155,10 @@ async fn a_failed_fdatasync_poisons_the_store() {
     machine.fail_syncs();
     let first = bytes(1);
     let second = bytes(2);
-    let (first_result, second_result) =
-        tokio::join!(put(&store, chunk(1), Epoch(1), &first), put(&store, chunk(2), Epoch(1), &second));
+    let (first_result, second_result) = tokio::join!(
+        put(&store, chunk(1), Epoch(1), &first),
+        put(&store, chunk(2), Epoch(1), &second)
+    );
     assert_eq!((first_result, second_result), (Err(StoreError::Failed), Err(StoreError::Failed)));
     assert!(store.is_failed() && store.load().refuses_chunks);
     store.failed().await;

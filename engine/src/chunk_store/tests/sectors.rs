@@ -40,8 +40,10 @@ fn hit_record(range: &Range<usize>) -> Option<usize> {
     (0..SIZES.len()).find(|number| {
         let start = start_of(*number);
         let layout = Layout::of(SIZES[*number]);
-        let content = layout.payload_offset as usize..layout.trailer_offset() as usize + layout.trailer_bytes();
-        let overlaps = |part: Range<usize>| start + part.start < range.end && range.start < start + part.end;
+        let content = layout.payload_offset as usize
+            ..layout.trailer_offset() as usize + layout.trailer_bytes();
+        let overlaps =
+            |part: Range<usize>| start + part.start < range.end && range.start < start + part.end;
         overlaps(0..HEADER_BYTES) || overlaps(content)
     })
 }
@@ -50,7 +52,10 @@ fn hit_record(range: &Range<usize>) -> Option<usize> {
 async fn check_all_but(store: &ChunkStore, lost_chunk: Option<usize>, case: &str) {
     for (number, size) in (0..).zip(SIZES) {
         if lost_chunk != Some(number as usize) {
-            assert!(get(store, chunk(number), Epoch(1)).await == Ok(content(number, size)), "{case} cost {number}");
+            assert!(
+                get(store, chunk(number), Epoch(1)).await == Ok(content(number, size)),
+                "{case} cost {number}"
+            );
         }
     }
 }
@@ -61,7 +66,8 @@ async fn an_unreadable_sector_costs_one_record_and_never_the_store() {
     let original = killed(&world).await;
 
     // Skip most of the large record's payload.
-    let is_boring = |offset: &usize| (24_576..160_000).contains(offset) && !offset.is_multiple_of(65_536);
+    let is_boring =
+        |offset: &usize| (24_576..160_000).contains(offset) && !offset.is_multiple_of(65_536);
 
     // A bad sector makes only itself unreadable, or a whole page if reads use the page cache.
     for (bytes, loses_index) in [(512, false), (512, true), (4096, false), (4096, true)] {
@@ -78,16 +84,20 @@ async fn an_unreadable_sector_costs_one_record_and_never_the_store() {
             let affected_record = hit_record(&(offset..offset + bytes));
             check_all_but(&store, affected_record, &case).await;
 
-            // A record is unknown if neither the index nor its header nor its trailer says which chunk it contains.
+            // A record is unknown if neither the index nor its header nor its trailer says which
+            // chunk it contains.
             let is_unknown = |number: &usize| {
-                loses_index && start_of(*number) == offset && Layout::of(SIZES[*number]).trailer_offset() < PAGE_BYTES
+                loses_index
+                    && start_of(*number) == offset
+                    && Layout::of(SIZES[*number]).trailer_offset() < PAGE_BYTES
             };
             let known_record = affected_record.filter(|number| !is_unknown(number));
             let expected_reports: Vec<_> =
                 known_record.iter().map(|number| (chunk(*number as u64), Epoch(1))).collect();
             assert_eq!(take_reports(&store), expected_reports, "{case}");
 
-            // The store did not free the unreadable record, so it returns once the disk can read it again.
+            // The store did not free the unreadable record, so it returns once the disk can read it
+            // again.
             let repaired_machine = machine.duplicate();
             repaired_machine.restart();
             repaired_machine.fix_disk();
@@ -95,7 +105,9 @@ async fn an_unreadable_sector_costs_one_record_and_never_the_store() {
             check_all_but(&open(repaired_machine.place(&world)).await, None, &case).await;
 
             if let Some(number) = affected_record {
-                put(&store, chunk(number as u64), Epoch(1), &content(number as u64, SIZES[number])).await.unwrap();
+                put(&store, chunk(number as u64), Epoch(1), &content(number as u64, SIZES[number]))
+                    .await
+                    .unwrap();
             }
             drop(store);
             machine.restart();
@@ -118,7 +130,8 @@ async fn a_segment_stays_while_the_disk_cannot_read_one_of_its_records() {
         machine.break_range(&path(0), start + offset..start + offset + 512);
         let store = open(machine.place(&world)).await;
 
-        let other_records = [0, 1, 3].map(|number| RecordKey { chunk: chunk(number), epoch: Epoch(1) });
+        let other_records =
+            [0, 1, 3].map(|number| RecordKey { chunk: chunk(number), epoch: Epoch(1) });
         assert_eq!(store.delete_records(other_records.to_vec()).await.unwrap().chunks, 3);
         tidy(&store).await;
 
@@ -127,7 +140,10 @@ async fn a_segment_stays_while_the_disk_cannot_read_one_of_its_records() {
         machine.fix_disk();
         machine.lose_index();
         let store = open(machine.place(&world)).await;
-        assert!(get(&store, chunk(2), Epoch(1)).await == Ok(content(2, SIZES[2])), "it is lost: {offset}");
+        assert!(
+            get(&store, chunk(2), Epoch(1)).await == Ok(content(2, SIZES[2])),
+            "it is lost: {offset}"
+        );
     }
 }
 
@@ -152,7 +168,10 @@ async fn a_record_after_a_hole_is_found_if_only_its_header_can_be_read() {
     let store = open(machine.place(&world)).await;
 
     // An unfinished write leaves a hole before the two records.
-    let Ok(BeginWrite::Write(mut writer)) = store.begin_write(chunk(9), Epoch(1), 600_000).await else { panic!() };
+    let Ok(BeginWrite::Write(mut writer)) = store.begin_write(chunk(9), Epoch(1), 600_000).await
+    else {
+        panic!()
+    };
     writer.write(Bytes::from(vec![5; 10])).await.unwrap();
     put(&store, chunk(0), Epoch(1), &content(0, 3000)).await.unwrap();
     put(&store, chunk(1), Epoch(1), &content(1, 5000)).await.unwrap();
@@ -217,7 +236,11 @@ async fn a_disk_that_is_away_ends_the_start_and_costs_nothing() {
                 break;
             };
 
-            let place = if reads == 0 { "the file STORE at byte 0" } else { "the file segments/00000000.seg at byte " };
+            let place = if reads == 0 {
+                "the file STORE at byte 0"
+            } else {
+                "the file segments/00000000.seg at byte "
+            };
             assert!(error.to_string().contains(place), "{error}");
             assert!(segment(&machine) == segment(&original));
 
@@ -243,7 +266,10 @@ async fn a_start_does_not_skip_more_than_a_few_sectors() {
     // The start fails if more than 1 MiB is unreadable.
     machine.break_range(&path(1), 0..(1 << 20) + 4096);
     let error = try_open(machine.place(&world)).await.err().unwrap();
-    assert!(matches!(error, StoreError::SegmentUnreadable(position) if position.segment == 1), "{error}");
+    assert!(
+        matches!(error, StoreError::SegmentUnreadable(position) if position.segment == 1),
+        "{error}"
+    );
 
     // It still skips exactly 1 MiB.
     second_machine.break_range(&path(1), 0..1 << 20);

@@ -38,7 +38,9 @@ impl Site {
     }
 
     async fn machine(&self) -> StateMachine {
-        StateMachine::open(&self.world.scope, self.disk(), self.stores.clone(), Default::default()).await.unwrap()
+        StateMachine::open(&self.world.scope, self.disk(), self.stores.clone(), Default::default())
+            .await
+            .unwrap()
     }
 
     /// Opens the key-value store that holds the current state.
@@ -73,7 +75,10 @@ async fn a_log_is_read_as_it_was_written() {
     let site = Site::new();
     let mut store = site.log().await;
     let disk = site.disk();
-    assert_eq!(log(&*disk, 0).unwrap(), StoredLog { node: Some(NodeId(3)), log: 7, ..StoredLog::default() });
+    assert_eq!(
+        log(&*disk, 0).unwrap(),
+        StoredLog { node: Some(NodeId(3)), log: 7, ..StoredLog::default() }
+    );
 
     // Append more entries than fit on one page.
     append(&mut store, (1..=1500).map(|index| entry(2, index, Tick)).collect()).await;
@@ -83,7 +88,10 @@ async fn a_log_is_read_as_it_was_written() {
 
     let stored_log = log(&*disk, 0).unwrap();
     assert_eq!(stored_log.vote, Some(StoredVote { term: 2, node: NodeId(3), won: true }));
-    assert_eq!((stored_log.purged, stored_log.committed), (Some(place(2, 10)), Some(place(2, 1400))));
+    assert_eq!(
+        (stored_log.purged, stored_log.committed),
+        (Some(place(2, 10)), Some(place(2, 1400)))
+    );
     let places: Vec<_> = stored_log.entries.iter().map(|entry| entry.place).collect();
     assert_eq!(places, (11..=1500).map(|index| place(2, index)).collect::<Vec<_>>());
     assert_eq!(log(&*disk, 1499).unwrap().entries, stored_log.entries[1488..]);
@@ -115,12 +123,21 @@ async fn a_state_has_the_same_hash_in_whatever_batches_it_came_to_be() {
     for entry in &entries[..2] {
         apply(&mut second, vec![entry.clone()]).await;
     }
-    assert_ne!(state_hash(&*first_site.state()).unwrap(), state_hash(&*second_site.state()).unwrap());
+    assert_ne!(
+        state_hash(&*first_site.state()).unwrap(),
+        state_hash(&*second_site.state()).unwrap()
+    );
 
     apply(&mut second, entries[2..].to_vec()).await;
-    assert_eq!(state_hash(&*first_site.state()).unwrap(), state_hash(&*second_site.state()).unwrap());
+    assert_eq!(
+        state_hash(&*first_site.state()).unwrap(),
+        state_hash(&*second_site.state()).unwrap()
+    );
     assert_eq!(applied(&*first_site.state()).unwrap(), Some(place(1, 3)));
-    assert_eq!(meta::cluster(&StoreView(&*first_site.state())).unwrap().unwrap().0, ClusterId(7).into());
+    assert_eq!(
+        meta::cluster(&StoreView(&*first_site.state())).unwrap().unwrap().0,
+        ClusterId(7).into()
+    );
 }
 
 #[tokio::test]
@@ -136,5 +153,8 @@ async fn the_current_state_is_found_after_a_snapshot_took_its_place() {
     let snapshot = source.get_snapshot_builder().await.build_snapshot().await.unwrap();
     target.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
     assert_eq!(state_store(&*target_site.disk()).unwrap(), "raft-state-1");
-    assert_eq!(state_hash(&*target_site.state()).unwrap(), state_hash(&*source_site.state()).unwrap());
+    assert_eq!(
+        state_hash(&*target_site.state()).unwrap(),
+        state_hash(&*source_site.state()).unwrap()
+    );
 }

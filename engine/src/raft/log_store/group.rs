@@ -1,11 +1,13 @@
 //! A group of records: the unit that one write and one fdatasync add to a segment of the Raft log.
 //!
-//! A group starts at a sector boundary with a header. The payload follows, and then padding up to the next boundary.
-//! The header contains the group's own position, so that copies of old headers in other places are not mistaken for
-//! groups. It also contains the checksum of the previous group, so that a missing group is detected.
+//! A group starts at a sector boundary with a header. The payload follows, and then padding up to
+//! the next boundary. The header contains the group's own position, so that copies of old headers
+//! in other places are not mistaken for groups. It also contains the checksum of the previous
+//! group, so that a missing group is detected.
 //!
-//! No sector of a complete group is all zeros: payload with long runs of zeros is masked, and the padding is not zero.
-//! A zero sector inside a group therefore proves that the write of the group never finished.
+//! No sector of a complete group is all zeros: payload with long runs of zeros is masked, and the
+//! padding is not zero. A zero sector inside a group therefore proves that the write of the group
+//! never finished.
 
 use dfs_core::checksum::crc32c;
 use std::collections::BTreeSet;
@@ -95,14 +97,20 @@ pub(super) fn encode(header: &GroupHeader, payload: &[u8]) -> (Vec<u8>, u32) {
 pub(super) fn decode_header(bytes: &[u8]) -> Option<StoredHeader> {
     let header: &[u8; HEADER_BYTES] = bytes.first_chunk()?;
     let u32_at = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().expect("four bytes"));
-    let u64_at = |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes"));
+    let u64_at =
+        |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes"));
 
     if header[..4] != MAGIC || u32_at(4) != crc32c(&header[8..]) {
         return None;
     }
 
     Some(StoredHeader {
-        header: GroupHeader { log: u64_at(8), segment: u64_at(16), offset: u64_at(24), previous: u32_at(32) },
+        header: GroupHeader {
+            log: u64_at(8),
+            segment: u64_at(16),
+            offset: u64_at(24),
+            previous: u32_at(32),
+        },
         length: u32_at(36),
         checksum: u32_at(40),
         mask: u32_at(44),
@@ -131,8 +139,13 @@ pub(super) fn read(segment: &[u8], offset: usize) -> ReadOutcome {
         };
     }
 
-    // The checksum is wrong. A complete group has no zero sector, so one indicates a torn write and not damage.
-    if group.chunks(SECTOR_BYTES).any(is_zero) { ReadOutcome::Unwritten } else { ReadOutcome::Damaged }
+    // The checksum is wrong. A complete group has no zero sector, so one indicates a torn write and
+    // not damage.
+    if group.chunks(SECTOR_BYTES).any(is_zero) {
+        ReadOutcome::Unwritten
+    } else {
+        ReadOutcome::Damaged
+    }
 }
 
 /// Returns true if all bytes are zero.
@@ -143,14 +156,18 @@ pub(super) fn is_zero(bytes: &[u8]) -> bool {
 
 /// Chooses an XOR mask with which no sector of the payload is all zeros.
 fn mask_for(payload: &[u8]) -> u32 {
-    // Only sectors that contain nothing but payload matter, because the header and the padding are never all zeros.
-    let sectors = payload.get(SECTOR_BYTES - HEADER_BYTES..).unwrap_or_default().chunks_exact(SECTOR_BYTES);
+    // Only sectors that contain nothing but payload matter, because the header and the padding are
+    // never all zeros.
+    let sectors =
+        payload.get(SECTOR_BYTES - HEADER_BYTES..).unwrap_or_default().chunks_exact(SECTOR_BYTES);
 
     // A sector that repeats one four-byte word would become zero with that word as the mask.
     let uniform_sectors = sectors.filter(|sector| sector[4..] == sector[..SECTOR_BYTES - 4]);
     let bad_masks: BTreeSet<&[u8]> = uniform_sectors.map(|sector| &sector[..4]).collect();
 
-    (0..u32::MAX).find(|mask| !bad_masks.contains(&mask.to_le_bytes()[..])).expect("a group is far smaller than 4 GiB")
+    (0..u32::MAX)
+        .find(|mask| !bad_masks.contains(&mask.to_le_bytes()[..]))
+        .expect("a group is far smaller than 4 GiB")
 }
 
 /// XORs every four bytes of the payload with `mask`. A second call restores the payload.
@@ -203,15 +220,30 @@ mod tests {
         let runs = (0..=u8::MAX).flat_map(|byte| [byte; 2 * SECTOR_BYTES]).collect();
         let words = (0..9_u32).flat_map(|word| word.to_le_bytes().repeat(SECTOR_BYTES)).collect();
 
-        for payload in
-            [runs, words, Vec::new(), vec![5], vec![0; 464], vec![0; 465], vec![0; 5000], vec![0xFF; 5000], mixed]
-        {
+        for payload in [
+            runs,
+            words,
+            Vec::new(),
+            vec![5],
+            vec![0; 464],
+            vec![0; 465],
+            vec![0; 5000],
+            vec![0xFF; 5000],
+            mixed,
+        ] {
             let segment = segment(&payload);
             let end = segment.len() - 1024;
-            assert!(segment[512..end].chunks(SECTOR_BYTES).all(|sector| !is_zero(sector)), "{} bytes", payload.len());
+            assert!(
+                segment[512..end].chunks(SECTOR_BYTES).all(|sector| !is_zero(sector)),
+                "{} bytes",
+                payload.len()
+            );
 
             let checksum = encode(&HEADER, &payload).1;
-            assert_eq!(read(&segment, 512), ReadOutcome::Group { header: HEADER, payload, checksum, end });
+            assert_eq!(
+                read(&segment, 512),
+                ReadOutcome::Group { header: HEADER, payload, checksum, end }
+            );
         }
     }
 

@@ -13,7 +13,8 @@ use tokio::time::Instant;
 /// The queue itself has no limit here, because Raft limits the writes in flight.
 const GROUP_BYTES_MAX: usize = 1024 * 1024;
 
-/// The number of recent flushes whose durations are kept. A flush makes one group of writes durable.
+/// The number of recent flushes whose durations are kept. A flush makes one group of writes
+/// durable.
 const FLUSHES_KEPT: usize = 4;
 
 /// Minimum time after which a flush is overdue. A flush that starts a segment needs three fsyncs.
@@ -45,7 +46,9 @@ impl Change {
     /// Returns the records to write for this change.
     pub(super) fn records(&self) -> Vec<Record<'_>> {
         match self {
-            Change::Append(entries) => entries.iter().map(|(id, bytes)| Record::Entry((*id).into(), bytes)).collect(),
+            Change::Append(entries) => {
+                entries.iter().map(|(id, bytes)| Record::Entry((*id).into(), bytes)).collect()
+            }
             Change::Vote(vote) => vec![Record::Vote((*vote).into())],
             Change::Truncate(after) => vec![Record::Truncate(after.map(Into::into))],
             Change::Purge(upto) => vec![Record::Purge((*upto).into())],
@@ -160,8 +163,10 @@ impl Queue {
         for write in &self.writes {
             bytes += write.change.bytes();
 
-            // A truncation starts a new group, because entries before and after it can have the same indexes.
-            let starts_new_group = bytes > GROUP_BYTES_MAX || matches!(write.change, Change::Truncate(_));
+            // A truncation starts a new group, because entries before and after it can have the
+            // same indexes.
+            let starts_new_group =
+                bytes > GROUP_BYTES_MAX || matches!(write.change, Change::Truncate(_));
             if starts_new_group && count > 0 {
                 break;
             }

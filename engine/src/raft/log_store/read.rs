@@ -22,8 +22,14 @@ impl LogStore {
     /// Returns the entries with indexes in `start..end`.
     ///
     /// Stops before the result exceeds `bytes_max`, but returns at least one entry if there is one.
-    pub(in crate::raft) async fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
-        // Read the in-memory tail first. All entries before it are durable, so they can be read from the disk.
+    pub(in crate::raft) async fn read(
+        &self,
+        start: u64,
+        end: u64,
+        bytes_max: usize,
+    ) -> io::Result<Vec<LogEntry>> {
+        // Read the in-memory tail first. All entries before it are durable, so they can be read
+        // from the disk.
         let (disk_range, mut tail_entries) = {
             let state = self.0.state();
             let start = start.max(state.purged.map_or(0, |purged| purged.index + 1));
@@ -40,14 +46,21 @@ impl LogStore {
         }
 
         let index = self.0.index.clone();
-        let encoded_entries = self.0.scope.blocking(move || index.read(disk_range, bytes_max)).await??;
-        let mut entries = encoded_entries.iter().map(|bytes| decode_entry(bytes)).collect::<Result<Vec<_>, _>>()?;
-        // The disk may have none of these entries, if they were purged meanwhile or if the log begins later.
+        let encoded_entries =
+            self.0.scope.blocking(move || index.read(disk_range, bytes_max)).await??;
+        let mut entries = encoded_entries
+            .iter()
+            .map(|bytes| decode_entry(bytes))
+            .collect::<Result<Vec<_>, _>>()?;
+        // The disk may have none of these entries, if they were purged meanwhile or if the log
+        // begins later.
         let Some(last) = entries.last() else { return Ok(tail_entries) };
 
-        // Append the tail only if there is no size limit. With a limit, the read from the disk may have stopped early.
+        // Append the tail only if there is no size limit. With a limit, the read from the disk may
+        // have stopped early.
         if bytes_max == usize::MAX {
-            if tail_entries.first().is_some_and(|first| first.log_id.index != last.log_id.index + 1) {
+            if tail_entries.first().is_some_and(|first| first.log_id.index != last.log_id.index + 1)
+            {
                 return Err(CodecError::Damaged.into());
             }
             entries.append(&mut tail_entries);
@@ -89,7 +102,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
     /// Returns as many entries as fit into one message.
     ///
     /// openraft itself limits only the number of entries, not their size.
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<LogEntry>, io::Error> {
         self.read(start, end, RAFT_APPEND_BYTES_MAX).await
     }
 

@@ -78,7 +78,8 @@ impl Record<'_> {
         };
 
         let content_start = start + RECORD_HEADER_BYTES;
-        let length = u32::try_from(payload.len() - content_start).expect("a record is far smaller than 4 GiB");
+        let length = u32::try_from(payload.len() - content_start)
+            .expect("a record is far smaller than 4 GiB");
         payload[start] = kind;
         payload[start + 1..content_start].copy_from_slice(&length.to_le_bytes());
     }
@@ -111,9 +112,11 @@ pub(super) fn records(payload: &[u8]) -> impl Iterator<Item = Result<Record<'_>,
 
 /// Decodes the first record in `bytes`, and also returns the bytes after it.
 fn decode_first(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), CodecError> {
-    let (header, rest) = bytes.split_first_chunk::<RECORD_HEADER_BYTES>().ok_or(CodecError::Damaged)?;
+    let (header, rest) =
+        bytes.split_first_chunk::<RECORD_HEADER_BYTES>().ok_or(CodecError::Damaged)?;
     let [kind, length @ ..] = *header;
-    let (content, rest) = rest.split_at_checked(u32::from_le_bytes(length) as usize).ok_or(CodecError::Damaged)?;
+    let (content, rest) =
+        rest.split_at_checked(u32::from_le_bytes(length) as usize).ok_or(CodecError::Damaged)?;
 
     let record = match kind {
         HEAD => Record::Head(codec::decode(content)?),

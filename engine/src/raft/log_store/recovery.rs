@@ -1,14 +1,17 @@
 //! Opens a Raft log: decides where the log ends, and whether it may have lost acknowledged data.
 //!
-//! All groups of records except the last were durable, because a group is written only after the previous one is
-//! durable. The last group may have been incomplete when the power failed. So the log ends
+//! All groups of records except the last were durable, because a group is written only after the
+//! previous one is durable. The last group may have been incomplete when the power failed. So the
+//! log ends
 //!
-//! - before a group that lacks a whole sector, if no complete group follows. The write of this group never finished, so
-//!   nothing in it was acknowledged. Its remains are overwritten with zeros;
+//! - before a group that lacks a whole sector, if no complete group follows. The write of this
+//!   group never finished, so nothing in it was acknowledged. Its remains are overwritten with
+//!   zeros;
 //! - before zeros, if nothing follows them.
 //!
-//! Any other damage *may hide an acknowledged entry or vote*: a flipped bit, a missing file. Opening such a log returns
-//! [`LogOpenError::Damaged`], and its metadata node must not vote with this log.
+//! Any other damage *may hide an acknowledged entry or vote*: a flipped bit, a missing file.
+//! Opening such a log returns [`LogOpenError::Damaged`], and its metadata node must not vote with
+//! this log.
 
 use super::super::types::LogEntry;
 use super::group::{self, ReadOutcome, SECTOR_BYTES, is_zero};
@@ -85,7 +88,8 @@ impl ReadLog {
             }
             names => names?,
         };
-        let numbers: Vec<u64> = names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).collect();
+        let numbers: Vec<u64> =
+            names.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).collect();
 
         let mut segments = VecDeque::new();
         let mut replay = None;
@@ -106,9 +110,12 @@ impl ReadLog {
                 }
             }
         }
-        let Some(Replay { log, head, previous, index }) = replay else { return Ok(SalvagedLog { log: None, problem }) };
+        let Some(Replay { log, head, previous, index }) = replay else {
+            return Ok(SalvagedLog { log: None, problem });
+        };
 
-        // Check that no segment is missing at the front: every entry that was not purged must be there.
+        // Check that no segment is missing at the front: every entry that was not purged must be
+        // there.
         let last = head.last.map(|last| last.index);
         let has_beginning = match head.purged.map(|purged| purged.index) {
             Some(purged) => index.first().map_or(last == Some(purged), |first| first <= purged + 1),
@@ -141,21 +148,33 @@ impl Segments {
     ///
     /// # Errors
     /// [`LogOpenError::Damaged`] if the log may have lost acknowledged data.
-    pub(super) fn open(disk: Arc<dyn Disk>, segment_bytes: u64) -> Result<Option<Segments>, LogOpenError> {
+    pub(super) fn open(
+        disk: Arc<dyn Disk>,
+        segment_bytes: u64,
+    ) -> Result<Option<Segments>, LogOpenError> {
         let Some(read_log) = ReadLog::read(&*disk)? else { return Ok(None) };
 
         for name in disk.list(DIRECTORY)?.iter().filter(|name| name.ends_with(".tmp")) {
             disk.remove(&format!("{DIRECTORY}/{name}"))?;
         }
-        // Sync the directory, in case an earlier process renamed a segment and crashed. A power failure could otherwise
-        // undo the rename, and lose the entries that this process appends.
+        // Sync the directory, in case an earlier process renamed a segment and crashed. A power
+        // failure could otherwise undo the rename, and lose the entries that this process appends.
         disk.sync_directory(DIRECTORY)?;
 
         let ReadLog { head, index, log, previous, segments, last_group, last_bytes } = read_log;
         let end = last_group.end as u64;
         repair_end(segments.back().ok_or(LogOpenError::Damaged)?, &last_bytes, last_group)?;
 
-        Ok(Some(Segments { disk, log, segment_bytes, segments, end, previous, head, index: Arc::new(index) }))
+        Ok(Some(Segments {
+            disk,
+            log,
+            segment_bytes,
+            segments,
+            end,
+            previous,
+            head,
+            index: Arc::new(index),
+        }))
     }
 }
 
@@ -199,9 +218,11 @@ fn replay_segment(
         let offset = last_group.end;
         match group::read(bytes, offset) {
             ReadOutcome::Group { header, payload, checksum, end } => {
-                let is_in_place = header.segment == segment.number && header.offset == offset as u64;
-                let continues_log =
-                    replay.as_ref().is_none_or(|replay| replay.log == header.log && replay.previous == header.previous);
+                let is_in_place =
+                    header.segment == segment.number && header.offset == offset as u64;
+                let continues_log = replay.as_ref().is_none_or(|replay| {
+                    replay.log == header.log && replay.previous == header.previous
+                });
                 if !is_in_place || !continues_log {
                     return Err(LogOpenError::Damaged);
                 }
@@ -211,9 +232,12 @@ fn replay_segment(
                     // The log's first record must be a head, which provides the initial state.
                     let replay = match (&mut *replay, &record) {
                         (Some(replay), _) => replay,
-                        (slot, Record::Head(head)) => {
-                            slot.insert(Replay { log: header.log, head: *head, previous: 0, index: Index::default() })
-                        }
+                        (slot, Record::Head(head)) => slot.insert(Replay {
+                            log: header.log,
+                            head: *head,
+                            previous: 0,
+                            index: Index::default(),
+                        }),
                         (None, _) => return Err(LogOpenError::Damaged),
                     };
 
@@ -223,11 +247,17 @@ fn replay_segment(
                 }
                 last_group = offset..end;
             }
-            // The first group cannot be torn, because a segment gets its final name only after that group is durable.
+            // The first group cannot be torn, because a segment gets its final name only after that
+            // group is durable.
             ReadOutcome::Unwritten if offset == 0 => return Err(LogOpenError::Damaged),
             // The log ends here, possibly with a torn write.
-            ReadOutcome::Unwritten if is_last && !has_later_group(&bytes[offset..], offset, replay.as_ref()) => break,
-            // The rest of this segment is unused. If a group was lost here, the chain of checksums breaks in the next segment.
+            ReadOutcome::Unwritten
+                if is_last && !has_later_group(&bytes[offset..], offset, replay.as_ref()) =>
+            {
+                break;
+            }
+            // The rest of this segment is unused. If a group was lost here, the chain of checksums
+            // breaks in the next segment.
             ReadOutcome::Unwritten if !is_last && is_zero(&bytes[offset..]) => break,
             ReadOutcome::Unwritten | ReadOutcome::Damaged => return Err(LogOpenError::Damaged),
         }
@@ -238,8 +268,8 @@ fn replay_segment(
 
 /// Returns true if another group of the same log follows an incomplete group.
 ///
-/// In that case the incomplete group was once durable, and was damaged later. `bytes` starts with the incomplete
-/// group, which is at `offset` in its segment. `replay` identifies the log.
+/// In that case the incomplete group was once durable, and was damaged later. `bytes` starts with
+/// the incomplete group, which is at `offset` in its segment. `replay` identifies the log.
 fn has_later_group(bytes: &[u8], offset: usize, replay: Option<&Replay>) -> bool {
     let log = replay.map(|replay| replay.log);
     bytes.chunks(SECTOR_BYTES).enumerate().skip(1).any(|(number, sector)| {
@@ -252,12 +282,15 @@ fn has_later_group(bytes: &[u8], offset: usize, replay: Option<&Replay>) -> bool
 /// Erases a torn write at the end of the log, and makes the last complete group durable.
 fn repair_end(segment: &Segment, bytes: &[u8], last_group: Range<usize>) -> io::Result<()> {
     if !is_zero(&bytes[last_group.end..]) {
-        tracing::warn!(segment = segment.number, "the last write to the Raft log never finished and is discarded");
+        tracing::warn!(
+            segment = segment.number,
+            "the last write to the Raft log never finished and is discarded"
+        );
         fill_with_zeros(&*segment.file, last_group.end as u64..segment.length)?;
     }
 
-    // Write the last group again. It may be only in the page cache, and after a failed fsync the kernel no longer
-    // writes it back.
+    // Write the last group again. It may be only in the page cache, and after a failed fsync the
+    // kernel no longer writes it back.
     segment.file.write_at(last_group.start as u64, &[IoSlice::new(&bytes[last_group])])?;
     segment.file.sync_data()
 }

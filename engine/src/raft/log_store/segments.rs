@@ -1,13 +1,15 @@
 //! The Raft log on disk: segment files that contain groups of records.
 //!
-//! Segments are numbered, written from beginning to end, and never reused. A new segment is first filled with zeros.
-//! Appending then changes no metadata of the file system, and one flush makes a group durable. Each segment starts with
-//! a [`LogHead`], the state of the log, so that segments whose entries are all purged can be removed.
+//! Segments are numbered, written from beginning to end, and never reused. A new segment is first
+//! filled with zeros. Appending then changes no metadata of the file system, and one flush makes a
+//! group durable. Each segment starts with a [`LogHead`], the state of the log, so that segments
+//! whose entries are all purged can be removed.
 //!
-//! Each group is durable before the next one is written. A complete group therefore proves that everything before it
-//! was durable, and [`recovery`](super::recovery) relies on this.
+//! Each group is durable before the next one is written. A complete group therefore proves that
+//! everything before it was durable, and [`recovery`](super::recovery) relies on this.
 //!
-//! All functions block the thread. Only the log's worker thread appends; other threads may read at the same time.
+//! All functions block the thread. Only the log's worker thread appends; other threads may read at
+//! the same time.
 
 use super::group::{self, GroupHeader, ReadOutcome};
 use super::record::{LogHead, Record, records};
@@ -63,7 +65,12 @@ pub(super) struct Segments {
 
 impl Segments {
     /// Creates an empty log. `log` is a random number that identifies it.
-    pub(super) fn create(disk: Arc<dyn Disk>, log: u64, node: NodeId, segment_bytes: u64) -> io::Result<Segments> {
+    pub(super) fn create(
+        disk: Arc<dyn Disk>,
+        log: u64,
+        node: NodeId,
+        segment_bytes: u64,
+    ) -> io::Result<Segments> {
         open_directory(&*disk)?;
         disk.create_directory(DIRECTORY)?;
         disk.sync_directory(raft::DIRECTORY)?;
@@ -71,24 +78,31 @@ impl Segments {
         let segments = VecDeque::new();
         let head = LogHead::new(node);
         let index = Arc::default();
-        let mut new_log = Segments { disk, log, segment_bytes, segments, end: 0, previous: 0, head, index };
+        let mut new_log =
+            Segments { disk, log, segment_bytes, segments, end: 0, previous: 0, head, index };
         new_log.begin_segment(0, 0)?;
         Ok(new_log)
     }
 
     /// Appends a group of records, and returns when the group is durable.
     ///
-    /// `committed` is the last entry that Raft considers committed. This node may not have stored that entry yet.
+    /// `committed` is the last entry that Raft considers committed. This node may not have stored
+    /// that entry yet.
     ///
     /// # Errors
     /// The disk failed. The log must not be used again.
-    pub(super) fn append(&mut self, mut group: Vec<Record<'_>>, committed: Option<LogIdForm>) -> io::Result<()> {
+    pub(super) fn append(
+        &mut self,
+        mut group: Vec<Record<'_>>,
+        committed: Option<LogIdForm>,
+    ) -> io::Result<()> {
         let mut head = self.head;
         for record in &group {
             apply(&mut head, record)?;
         }
 
-        // Advance the commit index, but not beyond this log's end: a restart expects to find every committed entry.
+        // Advance the commit index, but not beyond this log's end: a restart expects to find every
+        // committed entry.
         if let Some(committed) = committed.min(head.last)
             && head.committed.is_none_or(|previous| previous < committed)
         {
@@ -123,7 +137,12 @@ impl Segments {
     /// Writes a group after the last one, and makes it durable.
     fn write_group(&mut self, payload: &[u8]) -> io::Result<()> {
         let segment = self.segments.back().expect("a log has a segment");
-        let header = GroupHeader { log: self.log, segment: segment.number, offset: self.end, previous: self.previous };
+        let header = GroupHeader {
+            log: self.log,
+            segment: segment.number,
+            offset: self.end,
+            previous: self.previous,
+        };
         let (group, checksum) = group::encode(&header, payload);
         segment.file.write_at(self.end, &[IoSlice::new(&group)])?;
         segment.file.sync_data()?;
@@ -161,7 +180,8 @@ impl Segments {
         }
 
         let first_needed = self.index.first_segment();
-        while self.segments.len() > 1 && first_needed.is_none_or(|first_needed| self.segments[0].number < first_needed)
+        while self.segments.len() > 1
+            && first_needed.is_none_or(|first_needed| self.segments[0].number < first_needed)
         {
             let segment = self.segments.pop_front().expect("there are several");
             self.disk.remove(&path(segment.number))?;
@@ -172,7 +192,8 @@ impl Segments {
 
 /// Writes zeros to a range of the file, so that the file system allocates its blocks.
 pub(super) fn fill_with_zeros(file: &dyn DiskFile, range: Range<u64>) -> io::Result<()> {
-    // Write in small pieces. Larger writes would bypass the page cache, so the first appends would have to read the file.
+    // Write in small pieces. Larger writes would bypass the page cache, so the first appends would
+    // have to read the file.
     static ZEROS: [u8; DIRECT_BYTES_MIN / 2] = [0; DIRECT_BYTES_MIN / 2];
 
     let mut offset = range.start;
@@ -191,9 +212,12 @@ pub(super) fn fill_with_zeros(file: &dyn DiskFile, range: Range<u64>) -> io::Res
 /// The record does not match the records before it.
 pub(super) fn apply(head: &mut LogHead, record: &Record<'_>) -> Result<(), CodecError> {
     match record {
-        // A segment's head must repeat the state so far, and an entry must directly follow the previous one.
+        // A segment's head must repeat the state so far, and an entry must directly follow the
+        // previous one.
         Record::Head(new) if new == head => {}
-        Record::Entry(id, _) if head.last.is_none_or(|last| last.index + 1 == id.index) => head.last = Some(*id),
+        Record::Entry(id, _) if head.last.is_none_or(|last| last.index + 1 == id.index) => {
+            head.last = Some(*id)
+        }
         Record::Head(_) | Record::Entry(..) => return Err(CodecError::Damaged),
         Record::Vote(vote) => head.vote = Some(*vote),
         Record::Truncate(after) => head.last = after.or(head.purged),
@@ -225,13 +249,15 @@ struct Run {
 }
 
 impl Index {
-    /// Updates the index with a record. `offset` is the position of the record's group in `segment`.
+    /// Updates the index with a record. `offset` is the position of the record's group in
+    /// `segment`.
     pub(super) fn apply(&self, record: &Record<'_>, segment: &Segment, offset: u64) {
         let mut runs = self.0.lock();
         match record {
             Record::Entry(id, _) => {
-                let can_extend =
-                    |run: &Run| run.open && run.segment == segment.number && offset - run.offset < RUN_BYTES;
+                let can_extend = |run: &Run| {
+                    run.open && run.segment == segment.number && offset - run.offset < RUN_BYTES
+                };
                 match runs.back_mut() {
                     Some(run) if can_extend(run) => run.last = id.index,
                     _ => runs.push_back(Run {
@@ -296,7 +322,8 @@ impl Index {
                 offset = end;
                 for record in records(&payload) {
                     let Record::Entry(id, entry) = record? else { continue };
-                    // Skip entries of other runs, which can share a group with this one, and entries after the range.
+                    // Skip entries of other runs, which can share a group with this one, and
+                    // entries after the range.
                     if id.index != index || index >= overlap.end {
                         continue;
                     }
@@ -335,7 +362,9 @@ fn read_group(file: &dyn DiskFile, offset: u64) -> io::Result<(Vec<u8>, u64)> {
     let bytes_read = bytes.len();
     bytes.resize(stored_header.group_bytes(), 0);
     let rest = &mut bytes[bytes_read..];
-    if stored_header.header.offset != offset || file.read_at(offset + bytes_read as u64, rest)? != rest.len() {
+    if stored_header.header.offset != offset
+        || file.read_at(offset + bytes_read as u64, rest)? != rest.len()
+    {
         return Err(CodecError::Damaged.into());
     }
 

@@ -3,7 +3,8 @@
 use super::super::types::LogEntry;
 use std::collections::BTreeMap;
 
-/// Maximum memory for all entries, in bytes. Entries that are not durable yet stay even above this limit.
+/// Maximum memory for all entries, in bytes. Entries that are not durable yet stay even above this
+/// limit.
 const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Memory that an entry needs in addition to its encoded size, in bytes.
 ///
@@ -30,10 +31,12 @@ pub(super) struct Tail {
 impl Tail {
     /// Adds an entry after the last one.
     ///
-    /// `bytes` is its encoded size, and `sequence` is the number of the write that makes it durable.
+    /// `bytes` is its encoded size, and `sequence` is the number of the write that makes it
+    /// durable.
     pub(super) fn push(&mut self, entry: LogEntry, bytes: usize, sequence: u64) {
         self.bytes += bytes;
-        let old_entry = self.entries.insert(entry.log_id.index, CachedEntry { entry, bytes, sequence });
+        let old_entry =
+            self.entries.insert(entry.log_id.index, CachedEntry { entry, bytes, sequence });
         self.bytes -= old_entry.map_or(0, |entry| entry.bytes);
         self.evict();
     }
@@ -83,7 +86,9 @@ impl Tail {
     fn evict(&mut self) {
         while self.bytes + self.entries.len() * ENTRY_BYTES > TAIL_BYTES_MAX {
             match self.entries.first_entry() {
-                Some(first) if first.get().sequence <= self.flushed => self.bytes -= first.remove().bytes,
+                Some(first) if first.get().sequence <= self.flushed => {
+                    self.bytes -= first.remove().bytes
+                }
                 _ => return,
             }
         }

@@ -35,14 +35,22 @@ struct Site {
 
 impl Site {
     fn new() -> Site {
-        Site { directory: tempfile::tempdir().unwrap(), meter: Arc::default(), world: World::production("test") }
+        Site {
+            directory: tempfile::tempdir().unwrap(),
+            meter: Arc::default(),
+            world: World::production("test"),
+        }
     }
 
     async fn open(&self) -> Result<LogStore, LogOpenError> {
         self.open_as(NODE, None).await
     }
 
-    async fn open_as(&self, node: NodeId, applied: Option<LogId>) -> Result<LogStore, LogOpenError> {
+    async fn open_as(
+        &self,
+        node: NodeId,
+        applied: Option<LogId>,
+    ) -> Result<LogStore, LogOpenError> {
         let disk = Arc::new(DirectoryDisk::open(self.directory.path()).unwrap());
         let mut disk = MeteredDisk::new(disk);
         disk.meter = self.meter.clone();
@@ -96,7 +104,9 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
         };
 
         let scope = Scope::current().expect("the suite runs in a scope");
-        let machine = StateMachine::open(&scope, disk.clone(), stores.clone(), Default::default()).await.unwrap();
+        let machine = StateMachine::open(&scope, disk.clone(), stores.clone(), Default::default())
+            .await
+            .unwrap();
         let log = LogStore::open(&scope, NodeId(0), disk, 7, None).await.unwrap();
         Ok((directory, log, machine))
     }
@@ -128,7 +138,11 @@ async fn writes_that_wait_for_the_disk_share_one_flush() {
         flushes.push(begin_append(&mut log, index..=index).await);
     }
     let readable_indices = indices(&mut log).await;
-    assert_eq!(readable_indices, (1..=64).collect::<Vec<_>>(), "entries are readable before they are durable");
+    assert_eq!(
+        readable_indices,
+        (1..=64).collect::<Vec<_>>(),
+        "entries are readable before they are durable"
+    );
 
     release.send(()).unwrap();
     for flush in flushes {
@@ -152,7 +166,10 @@ async fn a_log_opened_again_has_everything() {
     drop(log);
     let mut log = site.open().await.unwrap();
     let state = log.get_log_state().await.unwrap();
-    assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(log_id(1, 2)), Some(log_id(1, 9))));
+    assert_eq!(
+        (state.last_purged_log_id, state.last_log_id),
+        (Some(log_id(1, 2)), Some(log_id(1, 9)))
+    );
     assert_eq!(log.read_vote().await.unwrap(), Some(vote));
     assert_eq!(log.read_committed().await.unwrap(), Some(log_id(1, 7)));
     assert_eq!(indices(&mut log).await, (3..=9).collect::<Vec<_>>());
@@ -165,7 +182,8 @@ async fn nothing_is_called_committed_that_is_not_durable() {
     let mut log = site.open().await.unwrap();
     append(&mut log, 1..=3).await;
 
-    // Raft may commit entries that this log has not written yet, for example because its disk is slow.
+    // Raft may commit entries that this log has not written yet, for example because its disk is
+    // slow.
     log.save_committed(Some(log_id(1, 8))).await.unwrap();
     append(&mut log, 4..=4).await;
 
@@ -205,10 +223,16 @@ async fn one_read_returns_as_many_bytes_as_a_message_carries() {
         checksum: Digest([7; 32]),
         holders: vec![NODE; 200],
     };
-    let command = RecordCopies { reporter: NODE, incarnation: Incarnation(1), reports: vec![report; 1000] };
+    let command =
+        RecordCopies { reporter: NODE, incarnation: Incarnation(1), reports: vec![report; 1000] };
     let large = |index| LogEntry {
         log_id: log_id(1, index),
-        payload: Payload::Normal(Entry::new(ClusterTime(0), Default::default(), Caller::Cluster, command.clone())),
+        payload: Payload::Normal(Entry::new(
+            ClusterTime(0),
+            Default::default(),
+            Caller::Cluster,
+            command.clone(),
+        )),
     };
     let bytes = read::encode_entry(&large(1)).len();
     let entries_per_message = RAFT_APPEND_BYTES_MAX / bytes;
@@ -223,7 +247,11 @@ async fn one_read_returns_as_many_bytes_as_a_message_carries() {
             log = site.open().await.unwrap();
         }
         let read = log.limited_get_log_entries(1, 61).await.unwrap();
-        assert!(read.len().abs_diff(entries_per_message) <= 1, "{} entries of {bytes} bytes", read.len());
+        assert!(
+            read.len().abs_diff(entries_per_message) <= 1,
+            "{} entries of {bytes} bytes",
+            read.len()
+        );
         let last = log.limited_get_log_entries(60, 61).await.unwrap();
         assert_eq!(last.len(), 1);
         assert_eq!(indices(&mut log).await.len(), 60);

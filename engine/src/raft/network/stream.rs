@@ -1,8 +1,8 @@
-//! The pipelined stream of log entries to one metadata node. Requests are sent before the responses to earlier ones
-//! arrive.
+//! The pipelined stream of log entries to one metadata node. Requests are sent before the responses
+//! to earlier ones arrive.
 //!
-//! A task sends the requests, and a bounded queue limits the number of requests without a response. Dropping the stream
-//! of responses ends the task and resets the network stream.
+//! A task sends the requests, and a bounded queue limits the number of requests without a response.
+//! Dropping the stream of responses ends the task and resets the network stream.
 
 use super::{RaftNetwork, rpc_error};
 use crate::raft::types::{MemberId, TypeConfig};
@@ -28,16 +28,16 @@ const OPEN_WAIT: Duration = Duration::from_secs(1);
 const STEP_WAIT: Duration = Duration::from_secs(5);
 /// Minimum time between two updates of a follower's commit index under steady load.
 ///
-/// Rare updates let the follower apply large batches, and no client waits for them. A request that carries only the
-/// commit index waits up to this long to share a packet with the next request.
+/// Rare updates let the follower apply large batches, and no client waits for them. A request that
+/// carries only the commit index waits up to this long to share a packet with the next request.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(25);
 
 type Answers<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// Opens the network stream, sends all `requests`, and returns the responses.
 ///
-/// The network stream is opened only when the first request is available, because openraft delays this request after
-/// errors. Otherwise an unreachable node would be retried in a busy loop.
+/// The network stream is opened only when the first request is available, because openraft delays
+/// this request after errors. Otherwise an unreachable node would be retried in a busy loop.
 pub(super) async fn append<'s, S>(
     network: &'s RaftNetwork,
     to: &'s Destination,
@@ -50,7 +50,10 @@ where
     let Some(first) = requests.next().await else { return Ok(Box::pin(stream::empty())) };
     let open_request = network.stream_request(member, first.vote.leader_id().term);
     let requests = stream::iter([first]).chain(requests);
-    let exchange = network.peers.open(to, ConnectionClass::Control, &open_request, Instant::now() + OPEN_WAIT).await;
+    let exchange = network
+        .peers
+        .open(to, ConnectionClass::Control, &open_request, Instant::now() + OPEN_WAIT)
+        .await;
     let (send, receive) = exchange.map_err(|error| rpc_error(&error))?.into_split();
 
     let (in_flight_sender, in_flight) = mpsc::channel(PIPELINE_DEPTH);
@@ -75,8 +78,12 @@ where
 }
 
 /// Sends the requests in order, and queues the result of each send in `in_flight`.
-async fn send_all<S>(member: MemberId, requests: S, mut send: SendHalf, in_flight: mpsc::Sender<Result<(), CallError>>)
-where
+async fn send_all<S>(
+    member: MemberId,
+    requests: S,
+    mut send: SendHalf,
+    in_flight: mpsc::Sender<Result<(), CallError>>,
+) where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
 {
     let mut requests = pin!(requests.peekable());
@@ -84,10 +91,14 @@ where
     let mut announced_at = Instant::now();
 
     while let Some(mut request) = requests.next().await {
-        // Hold back the new commit index if a later message will carry it. A request with entries is always followed
-        // by another request or a heartbeat. For an empty request, wait briefly to see whether another one follows.
+        // Hold back the new commit index if a later message will carry it. A request with entries
+        // is always followed by another request or a heartbeat. For an empty request, wait briefly
+        // to see whether another one follows.
         let is_followed = !request.entries.is_empty()
-            || matches!(timeout_at(announced_at + COMMIT_INTERVAL, requests.as_mut().peek()).await, Ok(Some(_)));
+            || matches!(
+                timeout_at(announced_at + COMMIT_INTERVAL, requests.as_mut().peek()).await,
+                Ok(Some(_))
+            );
         if is_followed && announced_at.elapsed() < COMMIT_INTERVAL {
             request.leader_commit = announced_commit;
         } else {

@@ -1,4 +1,5 @@
-//! Records that this node's state has diverged from the other members', and saves it before it is replaced.
+//! Records that this node's state has diverged from the other members', and saves it before it is
+//! replaced.
 
 use super::{StateMachine, StateStore, write_snapshot};
 use crate::disk::Disk;
@@ -36,7 +37,10 @@ impl StateMachine {
     pub(in crate::raft) async fn mark_diverged(&self) -> io::Result<()> {
         self.set_diverged(true);
         let disk = self.0.disk.clone();
-        self.0.worker.run(move || disk.open(MARKER, true).and_then(|_| disk.sync_directory(DIRECTORY))).await?
+        self.0
+            .worker
+            .run(move || disk.open(MARKER, true).and_then(|_| disk.sync_directory(DIRECTORY)))
+            .await?
     }
 
     /// Records that the state can be used again. Blocks the thread.
@@ -54,8 +58,12 @@ impl StateMachine {
     pub(in crate::raft) async fn roll_back_to(&self, snapshot: SnapshotFile) -> io::Result<()> {
         let machine = self.clone();
         let job = self.0.worker.run(move || {
-            let own_snapshot_end =
-                machine.0.snapshot.lock().as_ref().and_then(|own_snapshot_end| own_snapshot_end.position.last);
+            let own_snapshot_end = machine
+                .0
+                .snapshot
+                .lock()
+                .as_ref()
+                .and_then(|own_snapshot_end| own_snapshot_end.position.last);
             if machine.has_diverged() && own_snapshot_end <= snapshot.position()?.last {
                 machine.install(&snapshot)
             } else {
@@ -76,7 +84,10 @@ impl StateMachine {
     /// Saves a diverged state in a file that is never removed automatically. Blocks the thread.
     pub(super) fn keep_diverged(&self, state: &StateStore) -> io::Result<()> {
         let (temporary_path, snapshot) = write_snapshot(self, state.store.snapshot())?;
-        let path = format!("{DIRECTORY}/{KEPT_PREFIX}{}", snapshot.position.last.map_or(0, |last| last.index));
+        let path = format!(
+            "{DIRECTORY}/{KEPT_PREFIX}{}",
+            snapshot.position.last.map_or(0, |last| last.index)
+        );
         self.0.disk.rename(&temporary_path, &path)?;
         self.0.disk.sync_directory(DIRECTORY)?;
 

@@ -1,4 +1,5 @@
-//! Opens the metadata state and replaces it by a snapshot. Manages the files and key-value stores for both.
+//! Opens the metadata state and replaces it by a snapshot. Manages the files and key-value stores
+//! for both.
 
 use super::{CurrentSnapshot, Shared, StateMachine, StateStore, codec, divergence, store};
 use crate::directory_level::DirectoryLevel;
@@ -127,7 +128,8 @@ impl StateMachine {
         let applied = summary.applied;
         *self.0.state.lock() = Some(Arc::new(StateStore::new(number, store, self.0.disk.clone())));
         self.publish(summary);
-        // Drop the checkpoints, because the digests of the entries that the snapshot skipped are unknown.
+        // Drop the checkpoints, because the digests of the entries that the snapshot skipped are
+        // unknown.
         self.0.checkpoints.lock().clear();
         self.keep_snapshot(&path, CurrentSnapshot { position, file })?;
         self.unmark_diverged()?;
@@ -142,7 +144,11 @@ impl StateMachine {
     /// Makes a verified snapshot file the current one, unless the current one is newer.
     ///
     /// Returns the snapshot that is current afterwards.
-    pub(super) fn keep_snapshot(&self, path: &str, snapshot: CurrentSnapshot) -> io::Result<CurrentSnapshot> {
+    pub(super) fn keep_snapshot(
+        &self,
+        path: &str,
+        snapshot: CurrentSnapshot,
+    ) -> io::Result<CurrentSnapshot> {
         let _replacing = self.0.replacing.lock();
         let current = self.0.snapshot.lock().clone();
 
@@ -194,7 +200,9 @@ fn select_store(disk: &dyn Disk, stores: &dyn KeyValueStores) -> io::Result<u64>
     let names = stores.names().map_err(io::Error::other)?;
     let number = match read_pointer(disk) {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            tracing::warn!("the file that names the current metadata store is damaged; using the newest store");
+            tracing::warn!(
+                "the file that names the current metadata store is damaged; using the newest store"
+            );
             let number = names.iter().filter_map(|name| store_number(name)).max().unwrap_or(0);
             write_pointer(disk, number)?;
             number

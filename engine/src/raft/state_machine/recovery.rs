@@ -1,4 +1,5 @@
-//! Changes the metadata state while no Raft engine runs: restores a backup, and begins a new history.
+//! Changes the metadata state while no Raft engine runs: restores a backup, and begins a new
+//! history.
 
 use super::{APPLIED_KEY, MEMBERSHIP_KEY, StateMachine, store};
 use crate::key_value::{Batch, Durability, KeyValue};
@@ -27,12 +28,15 @@ impl StateMachine {
     /// [`io::ErrorKind::InvalidData`] if an entry is missing between the state and these entries.
     pub(in crate::raft) async fn catch_up(&self, entries: Vec<LogEntry>) -> io::Result<()> {
         let next_index = self.applied().map_or(0, |applied| applied + 1);
-        let new_entries: Vec<LogEntry> = entries.into_iter().filter(|entry| entry.log_id.index >= next_index).collect();
+        let new_entries: Vec<LogEntry> =
+            entries.into_iter().filter(|entry| entry.log_id.index >= next_index).collect();
 
         match new_entries.first() {
             None => Ok(()),
             Some(first) if first.log_id.index != next_index => Err(CodecError::Damaged.into()),
-            Some(_) => self.apply_batch(new_entries.into_iter().map(|entry| (entry, None)).collect()).await,
+            Some(_) => {
+                self.apply_batch(new_entries.into_iter().map(|entry| (entry, None)).collect()).await
+            }
         }
     }
 
@@ -61,22 +65,32 @@ impl StateMachine {
 
         let job = self.0.worker.run(move || -> io::Result<()> {
             let store = &*state.store;
-            let history_changes =
-                recovery::begin_history(&StoreView(store), history, secret, now).map_err(io::Error::other)?;
+            let history_changes = recovery::begin_history(&StoreView(store), history, secret, now)
+                .map_err(io::Error::other)?;
             let raft_changes = [
-                (MEMBERSHIP_KEY.to_vec(), Some(codec::encode(&StoredMembershipForm::from(&members)))),
+                (
+                    MEMBERSHIP_KEY.to_vec(),
+                    Some(codec::encode(&StoredMembershipForm::from(&members))),
+                ),
                 (APPLIED_KEY.to_vec(), Some(codec::encode(&LogIdForm::from(entry)))),
             ];
             write(store, history_changes.into_iter().chain(raft_changes).collect())?;
 
             if let Some(admin) = admin {
-                write(store, recovery::admit_administrator(&StoreView(store), &admin).map_err(io::Error::other)?)?;
+                write(
+                    store,
+                    recovery::admit_administrator(&StoreView(store), &admin)
+                        .map_err(io::Error::other)?,
+                )?;
             }
-            while let Some(changes) = recovery::close_uploads(&StoreView(store)).map_err(io::Error::other)? {
+            while let Some(changes) =
+                recovery::close_uploads(&StoreView(store)).map_err(io::Error::other)?
+            {
                 write(store, changes)?;
             }
 
-            // Clear the mark of divergence: the operator has chosen this state, whatever the other members had.
+            // Clear the mark of divergence: the operator has chosen this state, whatever the other
+            // members had.
             machine.unmark_diverged()
         });
         job.await??;

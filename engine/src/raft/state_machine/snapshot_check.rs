@@ -1,8 +1,8 @@
 //! Replaces a snapshot file that was damaged after it was written.
 //!
-//! Backups, new members and the repair of a damaged state all need this file, and a quiet cluster may not write the next
-//! one for months. So each node reads its file regularly, and at once when a reader has found damage. The state is the
-//! source of the new file.
+//! Backups, new members and the repair of a damaged state all need this file, and a quiet cluster
+//! may not write the next one for months. So each node reads its file regularly, and at once when a
+//! reader has found damage. The state is the source of the new file.
 
 use super::{SNAPSHOT, StateMachine};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
@@ -91,7 +91,8 @@ impl StateMachine {
 
         let disk = self.0.disk.clone();
         let job = self.0.scope.blocking(move || {
-            // Check that the path still exists. The open handle can read a deleted file, but the next start cannot.
+            // Check that the path still exists. The open handle can read a deleted file, but the
+            // next start cannot.
             disk.open(SNAPSHOT, false)?;
             file.verify().map(drop)
         });

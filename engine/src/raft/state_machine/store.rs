@@ -1,16 +1,19 @@
 //! Opens the key-value store of the metadata state, and replaces it if it is damaged.
 //!
-//! Damage may only show when a part of the store is read. The failure is then noted in a small file, and the next start
-//! replaces the store. A store that failed for another reason, such as a full disk, is checked by reading it completely.
+//! Damage may only show when a part of the store is read. The failure is then noted in a small
+//! file, and the next start replaces the store. A store that failed for another reason, such as a
+//! full disk, is checked by reading it completely.
 
 use super::install::store_name;
 use super::{
-    APPLIED_KEY, CurrentSnapshot, DIGEST_KEY, LOG_BYTES_KEY, MEMBERSHIP_KEY, StateStore, StateSummary, codec, summarise,
+    APPLIED_KEY, CurrentSnapshot, DIGEST_KEY, LOG_BYTES_KEY, MEMBERSHIP_KEY, StateStore,
+    StateSummary, codec, summarise,
 };
 use crate::disk::Disk;
 use crate::key_value::cached::CachedStore;
 use crate::key_value::{
-    self, Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pages, Pair, Pairs,
+    self, Batch, Durability, KeyValue, KeyValueError, KeyValueStores, KeyValueView, Pages, Pair,
+    Pairs,
 };
 use crate::raft::DIRECTORY;
 use crate::raft::codec::{CodecError, LogIdForm, StoredMembershipForm};
@@ -70,8 +73,8 @@ impl StoreFailure {
 
 /// Opens the state in the key-value store `number`.
 ///
-/// If the store is missing, incomplete, damaged or older than `snapshot`, a new store replaces it. The new store is
-/// filled from `snapshot`, or stays empty if there is none.
+/// If the store is missing, incomplete, damaged or older than `snapshot`, a new store replaces it.
+/// The new store is filled from `snapshot`, or stays empty if there is none.
 ///
 /// # Errors
 /// The disk failed. The store may still be intact, and is left as it is.
@@ -83,7 +86,8 @@ pub(super) fn open(
 ) -> io::Result<(StateStore, StateSummary)> {
     let name = store_name(number);
     let failure = StoreFailure::noted(&**disk)?;
-    let snapshot_index = snapshot.and_then(|snapshot| snapshot.position.last).map(|last| last.index);
+    let snapshot_index =
+        snapshot.and_then(|snapshot| snapshot.position.last).map(|last| last.index);
 
     let usable_state = match open_existing(stores, &name, failure) {
         Ok(state) => state.filter(|(_, summary)| summary.applied >= snapshot_index),
@@ -144,7 +148,11 @@ fn read_all(store: &dyn KeyValue) -> Result<(), KeyValueError> {
 }
 
 /// Creates the key-value store `name`, and fills it from the snapshot if there is one.
-pub(super) fn fill(stores: &dyn KeyValueStores, name: &str, snapshot: Option<&SnapshotFile>) -> io::Result<OpenState> {
+pub(super) fn fill(
+    stores: &dyn KeyValueStores,
+    name: &str,
+    snapshot: Option<&SnapshotFile>,
+) -> io::Result<OpenState> {
     let store = stores.open(name).map_err(io::Error::other)?;
 
     let mut position = StatePosition::default();
@@ -186,26 +194,42 @@ pub(super) fn position(view: &dyn KeyValueView) -> Result<Option<StatePosition>,
     let damaged = |error: CodecError| KeyValueError::Damaged(Box::new(error));
     let Some(log_bytes) = view.get(&LOG_BYTES_KEY)? else { return Ok(None) };
 
-    let last = view.get(&APPLIED_KEY)?.map(|bytes| codec::decode::<LogIdForm>(&bytes)).transpose().map_err(damaged)?;
+    let last = view
+        .get(&APPLIED_KEY)?
+        .map(|bytes| codec::decode::<LogIdForm>(&bytes))
+        .transpose()
+        .map_err(damaged)?;
     let membership = match view.get(&MEMBERSHIP_KEY)? {
-        Some(bytes) => codec::decode::<StoredMembershipForm>(&bytes).and_then(TryInto::try_into).map_err(damaged)?,
+        Some(bytes) => codec::decode::<StoredMembershipForm>(&bytes)
+            .and_then(TryInto::try_into)
+            .map_err(damaged)?,
         None => StoredMembership::default(),
     };
     let log_bytes = codec::decode(&log_bytes).map_err(damaged)?;
-    let digest = view.get(&DIGEST_KEY)?.map(|bytes| codec::decode(&bytes)).transpose().map_err(damaged)?;
+    let digest =
+        view.get(&DIGEST_KEY)?.map(|bytes| codec::decode(&bytes)).transpose().map_err(damaged)?;
 
-    Ok(Some(StatePosition { last: last.map(LogId::from), membership, log_bytes, digest: digest.unwrap_or(0) }))
+    Ok(Some(StatePosition {
+        last: last.map(LogId::from),
+        membership,
+        log_bytes,
+        digest: digest.unwrap_or(0),
+    }))
 }
 
 /// Reads the summary of the state in a store. Returns `None` if the store is incomplete.
 fn summary(store: &dyn KeyValue) -> Result<Option<StateSummary>, KeyValueError> {
-    let Some(StatePosition { last, log_bytes, digest, .. }) = position(store)? else { return Ok(None) };
+    let Some(StatePosition { last, log_bytes, digest, .. }) = position(store)? else {
+        return Ok(None);
+    };
 
     let view = StoreView(store);
     let state = StorageNodes::read(&view).and_then(|nodes| summarise(&view, Arc::new(nodes)));
     let state = state.map_err(|error| match error {
         StateError::Damaged(record) => KeyValueError::Damaged(Box::new(record)),
-        StateError::Store(error) => error.downcast().map_or_else(KeyValueError::Damaged, |error| *error),
+        StateError::Store(error) => {
+            error.downcast().map_or_else(KeyValueError::Damaged, |error| *error)
+        }
     })?;
 
     Ok(Some(StateSummary { applied: last.map(|last| last.index), log_bytes, digest, ..state }))
@@ -250,7 +274,8 @@ impl FailureRecorder {
         *worst = Some(failure);
         tracing::error!(%error, "the store of the metadata state failed");
 
-        let result = self.disk.open(failure.path(), true).and_then(|_| self.disk.sync_directory(DIRECTORY));
+        let result =
+            self.disk.open(failure.path(), true).and_then(|_| self.disk.sync_directory(DIRECTORY));
         if let Err(error) = result {
             tracing::error!(%error, "cannot record the failure of the store; the next start may use the damaged store");
         }
@@ -272,7 +297,12 @@ impl<V: KeyValueView + ?Sized> KeyValueView for MonitoredStore<V> {
         self.inner.get_cached(key)
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError> {
         self.failures.check(self.inner.scan(start, end, limit))
     }
 

@@ -20,7 +20,12 @@ use std::ops::Bound;
 fn entry(index: u64, command: impl Into<Proposal>) -> LogEntry {
     LogEntry {
         log_id: log_id(1, index),
-        payload: Payload::Normal(Entry::new(ClusterTime(index * 10), Default::default(), Caller::Cluster, command)),
+        payload: Payload::Normal(Entry::new(
+            ClusterTime(index * 10),
+            Default::default(),
+            Caller::Cluster,
+            command,
+        )),
     }
 }
 
@@ -72,7 +77,8 @@ async fn a_snapshot_survives_a_restart_unless_it_is_damaged() {
     let stores = Arc::new(MemoryStores::default());
     let world = World::production("test");
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
-    let open = || StateMachine::open(&world.scope, disk.clone(), stores.clone(), Default::default());
+    let open =
+        || StateMachine::open(&world.scope, disk.clone(), stores.clone(), Default::default());
 
     let mut machine = open().await.unwrap();
     apply_all(&mut machine, vec![entry(1, Tick), entry(2, Tick)]).await;
@@ -103,20 +109,30 @@ async fn an_installed_snapshot_has_the_same_bytes_and_replaces_the_store() {
     let member = tempfile::tempdir().unwrap();
     let leader_disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(leader.path()).unwrap());
     let leader_stores = Arc::new(FjallStores::new(leader.path()));
-    let mut source = StateMachine::open(&world.scope, leader_disk, leader_stores, Default::default()).await.unwrap();
+    let mut source =
+        StateMachine::open(&world.scope, leader_disk, leader_stores, Default::default())
+            .await
+            .unwrap();
     apply_all(&mut source, entries()).await;
     let snapshot = source.get_snapshot_builder().await.build_snapshot().await.unwrap();
 
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(member.path()).unwrap());
     let stores = Arc::new(FjallStores::new(member.path()));
-    let mut target = StateMachine::open(&world.scope, disk.clone(), stores.clone(), Default::default()).await.unwrap();
+    let mut target =
+        StateMachine::open(&world.scope, disk.clone(), stores.clone(), Default::default())
+            .await
+            .unwrap();
     apply_all(&mut target, vec![entry(1, Tick)]).await;
 
     let old_view = target.view();
     target.install_snapshot(&snapshot.meta, snapshot.snapshot.clone()).await.unwrap();
     assert_eq!(bytes(&target), bytes(&source));
     assert_eq!(target.summary().borrow().cluster, Some(ClusterId(7).into()));
-    assert_eq!(stores.names().unwrap(), ["raft-state-0", "raft-state-1"], "a store that is read is kept");
+    assert_eq!(
+        stores.names().unwrap(),
+        ["raft-state-0", "raft-state-1"],
+        "a store that is read is kept"
+    );
 
     drop(old_view);
     target.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
@@ -136,8 +152,14 @@ async fn an_incomplete_snapshot_file_is_detected() {
     let world = World::production("test");
     let directory = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
-    let mut machine =
-        StateMachine::open(&world.scope, disk, Arc::new(MemoryStores::default()), Default::default()).await.unwrap();
+    let mut machine = StateMachine::open(
+        &world.scope,
+        disk,
+        Arc::new(MemoryStores::default()),
+        Default::default(),
+    )
+    .await
+    .unwrap();
     apply_all(&mut machine, entries()).await;
     let full_file = machine.get_snapshot_builder().await.build_snapshot().await.unwrap().snapshot;
     assert!(full_file.verify().is_ok());
@@ -153,7 +175,14 @@ async fn a_snapshot_is_read_back_before_it_replaces_the_log_or_the_state() {
     let world = World::production("test");
     let leader = Machine::new();
     let member = Machine::new();
-    let open = |disk| StateMachine::open(&world.scope, disk, Arc::new(MemoryStores::default()), Default::default());
+    let open = |disk| {
+        StateMachine::open(
+            &world.scope,
+            disk,
+            Arc::new(MemoryStores::default()),
+            Default::default(),
+        )
+    };
 
     let mut source = open(leader.disk()).await.unwrap();
     apply_all(&mut source, entries()).await;

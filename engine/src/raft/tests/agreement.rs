@@ -20,7 +20,9 @@ impl Cluster {
         self.wait_for_equal_states().await;
 
         let rows = bytes(&self.nodes[&node].raft);
-        let is_node = |key: &[u8], value: &[u8]| matches!(record(key, value), Ok(Some(StateRecord::Node(..))));
+        let is_node = |key: &[u8], value: &[u8]| {
+            matches!(record(key, value), Ok(Some(StateRecord::Node(..))))
+        };
         let (key, _) = rows.into_iter().find(|(key, value)| is_node(key, value)).unwrap();
 
         let address = self.kill(node).await;
@@ -40,15 +42,22 @@ impl Cluster {
     /// Returns the incarnation of storage node 1 in each diverged state that `node` saved.
     fn kept_incarnations(&self, node: NodeId) -> Vec<Incarnation> {
         let disk = DirectoryDisk::open(self.directories[&node].directory.path()).unwrap();
-        let names = disk.list(DIRECTORY).unwrap().into_iter().filter(|name| name.starts_with("diverged-"));
-        let files = names.map(|name| SnapshotFile::open(&disk, &format!("{DIRECTORY}/{name}")).unwrap());
+        let names =
+            disk.list(DIRECTORY).unwrap().into_iter().filter(|name| name.starts_with("diverged-"));
+        let files =
+            names.map(|name| SnapshotFile::open(&disk, &format!("{DIRECTORY}/{name}")).unwrap());
         files.map(|file| meta::all_nodes(&file).unwrap()[0].incarnation).collect()
     }
 
     /// Waits until a diverged node is rebuilt, and checks that it is still the voter `member`.
     ///
     /// `kept_incarnation` is the incarnation of storage node 1 in the saved, diverged state.
-    async fn wait_for_rebuild(&self, node: NodeId, member: types::MemberId, kept_incarnation: Incarnation) {
+    async fn wait_for_rebuild(
+        &self,
+        node: NodeId,
+        member: types::MemberId,
+        kept_incarnation: Incarnation,
+    ) {
         let raft = &self.nodes[&node].raft;
 
         // This takes two rounds of introductions, and a snapshot of the leader.
@@ -66,9 +75,15 @@ impl Cluster {
             (member, true, vec![kept_incarnation])
         );
 
-        wait_until("no node is reported", || self.nodes.values().all(|node| node.raft.differing_members().is_empty()))
-            .await;
-        assert!(self.nodes.values().all(|node| node.raft.check_history().is_ok() && node.raft.own_fault().is_none()));
+        wait_until("no node is reported", || {
+            self.nodes.values().all(|node| node.raft.differing_members().is_empty())
+        })
+        .await;
+        assert!(
+            self.nodes
+                .values()
+                .all(|node| node.raft.check_history().is_ok() && node.raft.own_fault().is_none())
+        );
     }
 }
 
@@ -103,7 +118,9 @@ async fn a_diverged_node_of_another_build_votes_but_never_leads_until_the_builds
         if let Some(leader) = cluster.nodes.values().find(|other| other.raft.is_leader()) {
             let raft = leader.raft.local.raft();
             if leader.raft.local.member() != member {
-                leader.world.scope.spawn_request(async move { drop(raft.trigger().transfer_leader(member).await) });
+                leader.world.scope.spawn_request(async move {
+                    drop(raft.trigger().transfer_leader(member).await)
+                });
             }
         }
         cluster.nodes[&node].raft.is_leader()
@@ -113,14 +130,19 @@ async fn a_diverged_node_of_another_build_votes_but_never_leads_until_the_builds
     cluster.write(restart_of_storage_node()).await;
     wait_until("the node notices it", || cluster.has_diverged(node)).await;
     wait_until("another node leads, and reports it", || {
-        let mut leaders = cluster.nodes.iter().filter(|(id, other)| **id != node && other.raft.is_leader());
+        let mut leaders =
+            cluster.nodes.iter().filter(|(id, other)| **id != node && other.raft.is_leader());
         leaders.any(|(_, leader)| leader.raft.differing_members() == [node].into())
     })
     .await;
 
-    // Let the logs become equally long: once the leader is killed, the third node needs the diverged node's vote.
+    // Let the logs become equally long: once the leader is killed, the third node needs the
+    // diverged node's vote.
     wait_until("all nodes have the same entries", || {
-        cluster.nodes.values().all(|other| other.raft.log_progress().last == Some(cluster.node(1).state().applied))
+        cluster
+            .nodes
+            .values()
+            .all(|other| other.raft.log_progress().last == Some(cluster.node(1).state().applied))
     })
     .await;
 

@@ -16,11 +16,17 @@ async fn a_damaged_state_is_restored_but_not_without_the_purged_entries() {
     let metrics = raft.metrics();
     wait_until("the snapshot is taken", || metrics.borrow_watched().snapshot.is_some()).await;
     raft.trigger().purge_log(applied).await.unwrap();
-    wait_until("the log is purged", || metrics.borrow_watched().purged.is_some_and(|last| last.index >= applied)).await;
+    wait_until("the log is purged", || {
+        metrics.borrow_watched().purged.is_some_and(|last| last.index >= applied)
+    })
+    .await;
     cluster.write(register(21)).await;
 
     let stores = cluster.directories[&NodeId(1)].stores.clone();
-    let damage = || *stores.store("raft-state-0").failure.lock() = Some(|| KeyValueError::Damaged("on purpose".into()));
+    let damage = || {
+        *stores.store("raft-state-0").failure.lock() =
+            Some(|| KeyValueError::Damaged("on purpose".into()))
+    };
 
     let address = cluster.kill(NodeId(1)).await;
     damage();
@@ -35,7 +41,8 @@ async fn a_damaged_state_is_restored_but_not_without_the_purged_entries() {
 
     let world = World::production("metadata-1");
     let endpoint = cluster.endpoint(&world, Role::Metadata, "1", address);
-    let outcome = open(&world, NodeId(1), address, &endpoint, directory, Arc::new(stores.clone()), &[]).await;
+    let outcome =
+        open(&world, NodeId(1), address, &endpoint, directory, Arc::new(stores.clone()), &[]).await;
     assert!(matches!(outcome, Err(RaftOpenError::LogDamaged)), "{outcome:?}");
 }
 
@@ -63,7 +70,9 @@ async fn the_log_stays_in_proportion_to_the_state() {
         levels: Default::default(),
     };
     let raft = RaftEngine::open(open).await.unwrap();
-    raft.initialise(BTreeMap::from([(node, address)]), CLUSTER, ClusterSettings::default(), SECRET).await.unwrap();
+    raft.initialise(BTreeMap::from([(node, address)]), CLUSTER, ClusterSettings::default(), SECRET)
+        .await
+        .unwrap();
 
     for _ in 0..30 {
         let writes = (1..=50).map(|node| raft.write(register(node)));

@@ -4,7 +4,9 @@ use super::super::backup;
 use super::super::codec;
 use super::super::log_store::encode_entry;
 use super::super::snapshot::{SnapshotFile, SnapshotWriter, StatePosition, encode_frame};
-use super::super::types::{LogEntry, Member, MemberId, Membership, Payload, StoredMembership, TypeConfig, log_id};
+use super::super::types::{
+    LogEntry, Member, MemberId, Membership, Payload, StoredMembership, TypeConfig, log_id,
+};
 use super::super::wire::*;
 use crate::chunk_store::tests::machine::Machine;
 use crate::disk::DiskFile;
@@ -30,14 +32,18 @@ struct Frame {
 
 fn members() -> Membership {
     let member = MemberId { node: NodeId(1), log: 7 };
-    Membership::new(vec![BTreeSet::from([member])], BTreeMap::from([(member, Member::default())])).unwrap()
+    Membership::new(vec![BTreeSet::from([member])], BTreeMap::from([(member, Member::default())]))
+        .unwrap()
 }
 
 /// Returns the frames of a valid snapshot file. The first frame holds the secret.
 fn snapshot_frames() -> Vec<Frame> {
     let membership = StoredMembership::new(Some(log_id(1, 1)), members());
-    let position = StatePosition { last: Some(log_id(2, APPLIED)), membership, log_bytes: 100, digest: 9 };
-    let mut writer = SnapshotWriter::create(&*Machine::new().disk(), "snapshot", &position, Some(vec![3; 4])).unwrap();
+    let position =
+        StatePosition { last: Some(log_id(2, APPLIED)), membership, log_bytes: 100, digest: 9 };
+    let mut writer =
+        SnapshotWriter::create(&*Machine::new().disk(), "snapshot", &position, Some(vec![3; 4]))
+            .unwrap();
     writer.page(&vec![(vec![0x01], vec![1, 0]), (vec![0x02], vec![1; 12])]).unwrap();
     writer.page(&vec![(vec![0x06, 0, 1], vec![1, 1, 1])]).unwrap();
     let snapshot = writer.finish().unwrap();
@@ -61,7 +67,10 @@ fn entry_frames(first_index: u64, input: &mut Input<'_>) -> Vec<Frame> {
 
     let mut frames = Vec::new();
     for (offset, payload) in (0..).zip(payloads) {
-        let mut entry = encode_entry(&LogEntry { log_id: log_id(2, first_index.wrapping_add(offset)), payload });
+        let mut entry = encode_entry(&LogEntry {
+            log_id: log_id(2, first_index.wrapping_add(offset)),
+            payload,
+        });
         if input.one_in(6) {
             input.mutate(&mut entry);
         }
@@ -120,12 +129,18 @@ fn snapshots_survive_fuzzing() {
 fn backups_survive_fuzzing() {
     dfs_fuzz::run!(|input| {
         let has_snapshot = !input.one_in(4);
-        let snapshot = if has_snapshot { mutate_and_seal(snapshot_frames().split_off(1), input) } else { Vec::new() };
+        let snapshot = if has_snapshot {
+            mutate_and_seal(snapshot_frames().split_off(1), input)
+        } else {
+            Vec::new()
+        };
         let first_index = if has_snapshot { APPLIED + 1 } else { 0 };
         let entries = mutate_and_seal(entry_frames(first_index, input), input);
 
         let snapshot_bytes = if input.one_in(10) { input.number() } else { snapshot.len() as u64 };
-        let bytes = [&snapshot[..], &entries, &backup::footer(Default::default(), snapshot_bytes).unwrap()].concat();
+        let bytes =
+            [&snapshot[..], &entries, &backup::footer(Default::default(), snapshot_bytes).unwrap()]
+                .concat();
         backup::verify(file_of(bytes, input), Default::default()).is_ok()
     });
 }
@@ -134,18 +149,26 @@ fn backups_survive_fuzzing() {
 fn a_backup_whose_last_index_has_no_successor_is_damaged() {
     for (index, is_valid) in [(APPLIED, true), (u64::MAX, false)] {
         let position = StatePosition { last: Some(log_id(2, index)), ..StatePosition::default() };
-        let snapshot =
-            SnapshotWriter::create(&*Machine::new().disk(), "file", &position, None).unwrap().finish().unwrap();
+        let snapshot = SnapshotWriter::create(&*Machine::new().disk(), "file", &position, None)
+            .unwrap()
+            .finish()
+            .unwrap();
         let frames = snapshot.read_frames(snapshot.header, usize::MAX).unwrap();
-        let bytes = [&frames[..], &backup::footer(Default::default(), frames.len() as u64).unwrap()].concat();
-        assert_eq!(backup::verify(file_of(bytes, &mut Input::new(&[])), Default::default()).is_ok(), is_valid);
+        let bytes =
+            [&frames[..], &backup::footer(Default::default(), frames.len() as u64).unwrap()]
+                .concat();
+        assert_eq!(
+            backup::verify(file_of(bytes, &mut Input::new(&[])), Default::default()).is_ok(),
+            is_valid
+        );
     }
 }
 
 #[test]
 fn a_backup_of_a_later_level_is_not_taken_for_damaged() {
     let bytes = backup::footer(dfs_core::format::FormatLevel::TRIAL, 0).unwrap();
-    let error = backup::verify(file_of(bytes, &mut Input::new(&[])), Default::default()).unwrap_err();
+    let error =
+        backup::verify(file_of(bytes, &mut Input::new(&[])), Default::default()).unwrap_err();
     assert!(error.to_string().ends_with("install a newer release"), "{error}");
 }
 

@@ -13,7 +13,9 @@ impl Cluster {
     /// Waits until the leader reports that all running nodes vote and have responded recently.
     pub(super) async fn wait_for_votes(&self) {
         wait_until("all metadata nodes have votes", || {
-            let Some(leader) = self.nodes.values().find(|node| node.raft.is_leader()) else { return false };
+            let Some(leader) = self.nodes.values().find(|node| node.raft.is_leader()) else {
+                return false;
+            };
             let progress = leader.raft.member_progress();
             progress.len() == self.nodes.len()
                 && progress.values().all(|member| member.votes && member.silent_ms < Some(1_000))
@@ -35,7 +37,9 @@ async fn all_disks_can_be_replaced_one_after_the_other() {
 
         wait_until("the leader notices the new log", || {
             let leader = cluster.nodes.values().find(|node| node.raft.is_leader());
-            leader.is_some_and(|leader| leader.raft.member_progress().get(&id).is_some_and(|member| !member.votes))
+            leader.is_some_and(|leader| {
+                leader.raft.member_progress().get(&id).is_some_and(|member| !member.votes)
+            })
         })
         .await;
         cluster.wait_for_votes().await;
@@ -55,7 +59,10 @@ async fn a_new_leader_gives_no_vote_before_its_second_check() {
     let leader = cluster.leader().await;
     for (id, node) in &cluster.nodes {
         let ReplicationView { members, last_index: last } = node.raft.local.replication();
-        assert_eq!((members.len(), last == u64::MAX), if *id == leader { (3, false) } else { (0, true) });
+        assert_eq!(
+            (members.len(), last == u64::MAX),
+            if *id == leader { (3, false) } else { (0, true) }
+        );
     }
 }
 
@@ -65,7 +72,8 @@ async fn a_lost_log_is_reported_as_soon_as_its_node_is_back() {
     cluster.write(register(1)).await;
     cluster.wait_for_votes().await;
 
-    // Retry if the restart was too slow. After two seconds of silence the leader probes the node anyway, so such an attempt proves nothing.
+    // Retry if the restart was too slow. After two seconds of silence the leader probes the node
+    // anyway, so such an attempt proves nothing.
     for _ in 0..5 {
         let leader = cluster.leader().await;
         let wiped_node = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
@@ -86,7 +94,10 @@ async fn a_lost_log_is_reported_as_soon_as_its_node_is_back() {
         }
     }
 
-    panic!("the leader counts a lost vote until it asks the node, and an operator could stop the next node meanwhile");
+    panic!(
+        "the leader counts a lost vote until it asks the node, and an operator could stop the \
+         next node meanwhile"
+    );
 }
 
 #[tokio::test]
@@ -110,7 +121,10 @@ async fn an_empty_disk_does_not_help_to_elect_an_old_log() {
 
     let mut states = cluster.node(3).states();
     let election = states.wait_for(|state| state.leads());
-    assert!(tokio::time::timeout(Duration::from_secs(3), election).await.is_err(), "node 3 lacks acknowledged entries");
+    assert!(
+        tokio::time::timeout(Duration::from_secs(3), election).await.is_err(),
+        "node 3 lacks acknowledged entries"
+    );
 
     cluster.start_node(NodeId(1), first_address).await;
     cluster.write(register(7)).await;
@@ -177,8 +191,9 @@ async fn a_node_with_a_damaged_log_joins_again_and_keeps_the_old_log() {
     cluster.start_node(damaged_node, address).await;
     wait_until("it has a new vote", || {
         let leader = cluster.nodes.values().find(|node| node.raft.is_leader());
-        leader
-            .is_some_and(|leader| leader.raft.member_progress().get(&damaged_node).is_some_and(|member| !member.votes))
+        leader.is_some_and(|leader| {
+            leader.raft.member_progress().get(&damaged_node).is_some_and(|member| !member.votes)
+        })
     })
     .await;
     cluster.wait_for_votes().await;
@@ -201,8 +216,13 @@ async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
     let engine = &raft.local.raft();
     engine.add_learner(new_voter, types::Member { address }, true).await.unwrap();
 
-    let old_voter =
-        engine.metrics().borrow_watched().membership_config.voter_ids().find(|id| *id != raft.local.member()).unwrap();
+    let old_voter = engine
+        .metrics()
+        .borrow_watched()
+        .membership_config
+        .voter_ids()
+        .find(|id| *id != raft.local.member())
+        .unwrap();
     let replacement = vec![
         openraft::ChangeMembers::AddVoterIds([new_voter].into()),
         openraft::ChangeMembers::RemoveVoters([old_voter].into()),
@@ -211,7 +231,8 @@ async fn a_change_of_voters_that_its_leader_left_unfinished_is_completed() {
     let sets = || engine.metrics().borrow_watched().membership_config.get_joint_config().clone();
     wait_until("the change is completed", || {
         if sets().iter().all(|set| set.contains(&old_voter)) {
-            // Poll the change only once, so that its second step never runs. This may need retries: the first step is refused while the leader gives the new member its vote.
+            // Poll the change only once, so that its second step never runs. This may need retries:
+            // the first step is refused while the leader gives the new member its vote.
             let change = openraft::ChangeMembers::Batch(replacement.clone());
             assert!(engine.change_membership(change, false).now_or_never().is_none());
         }
@@ -250,7 +271,8 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
             let leader = cluster.leader().await;
             match cluster.nodes[&leader].raft.remove_member(id, async { Ok(()) }).await {
                 Ok(()) => break,
-                // A leader first transfers its leadership, and its successor may not have heard from the other nodes yet.
+                // A leader first transfers its leadership, and its successor may not have heard
+                // from the other nodes yet.
                 Err(Refusal::MajorityNeeded { .. }) => {}
                 Err(refusal) => assert!(refusal.is_retryable(), "{refusal}"),
             }
@@ -261,7 +283,9 @@ async fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
     cluster.write(register(3)).await;
     assert_eq!(registered(cluster.node(5)), 3);
 
-    let last_removal =
-        cluster.node(5).remove_member(NodeId(5), async { panic!("a refused removal is not prepared") }).await;
+    let last_removal = cluster
+        .node(5)
+        .remove_member(NodeId(5), async { panic!("a refused removal is not prepared") })
+        .await;
     assert_eq!(last_removal, Err(Refusal::MajorityNeeded { responding: 0, needed: 1 }));
 }

@@ -23,7 +23,8 @@ async fn lose_entries(cluster: &mut Cluster) -> (NodeId, SocketAddr) {
     cluster.wait_for_equal_states().await;
 
     let old_leader = cluster.leader().await;
-    let followers: Vec<NodeId> = cluster.nodes.keys().copied().filter(|node| *node != old_leader).collect();
+    let followers: Vec<NodeId> =
+        cluster.nodes.keys().copied().filter(|node| *node != old_leader).collect();
     let copy = tempfile::tempdir().unwrap();
     copy_directory(cluster.directories[&followers[0]].directory.path(), copy.path());
 
@@ -36,7 +37,9 @@ async fn lose_entries(cluster: &mut Cluster) -> (NodeId, SocketAddr) {
     // Stop the leader, and roll that follower back to its copy.
     let address = cluster.kill(old_leader).await;
     let restored_address = cluster.kill(followers[0]).await;
-    cluster.directories.insert(followers[0], NodeData { directory: copy, stores: MemoryStores::default() });
+    cluster
+        .directories
+        .insert(followers[0], NodeData { directory: copy, stores: MemoryStores::default() });
     cluster.start_node(followers[0], restored_address).await;
     cluster.start_node(followers[1], lagging_address).await;
     cluster.write(register(7)).await;
@@ -47,18 +50,22 @@ async fn lose_entries(cluster: &mut Cluster) -> (NodeId, SocketAddr) {
 /// Asserts that the cluster refuses writes, and that `old_leader` still has the lost entries.
 async fn expect_kept_entries(cluster: &Cluster, old_leader: NodeId) {
     wait_until("the leader reports the lost entries", || {
-        let progress = cluster.nodes.values().find_map(|node| node.raft.member_progress().remove(&old_leader));
+        let progress =
+            cluster.nodes.values().find_map(|node| node.raft.member_progress().remove(&old_leader));
         progress.is_some_and(|progress| progress.fault == Some(MemberFault::HasLostEntries))
     })
     .await;
 
     let leader = &cluster.nodes[&cluster.leader().await].raft;
-    wait_until("the metadata is stopped", || leader.history().outdated_by == Some(NodeName::metadata(old_leader)))
-        .await;
+    wait_until("the metadata is stopped", || {
+        leader.history().outdated_by == Some(NodeName::metadata(old_leader))
+    })
+    .await;
     assert_eq!(leader.write(register(9)).await, Err(Refusal::RecoveryNeeded));
 
     let old_raft = cluster.node(old_leader.0);
-    let nodes: Vec<u64> = meta::all_nodes(&old_raft.view()).unwrap().iter().map(|record| record.node.0).collect();
+    let nodes: Vec<u64> =
+        meta::all_nodes(&old_raft.view()).unwrap().iter().map(|record| record.node.0).collect();
     assert_eq!((nodes, old_raft.state().running), (vec![1, 2, 3, 4, 5, 6], Ok(())));
 }
 

@@ -14,7 +14,10 @@ async fn settled(cluster: &Cluster) -> (RaftHandle, Vec<NodeId>) {
             let leader = cluster.leader().await;
             let raft = cluster.nodes[&leader].raft.clone();
             if raft.read_index().await.is_ok() {
-                return (raft, cluster.nodes.keys().copied().filter(|node| *node != leader).collect());
+                return (
+                    raft,
+                    cluster.nodes.keys().copied().filter(|node| *node != leader).collect(),
+                );
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -78,7 +81,10 @@ async fn reads_go_on_without_either_follower() {
         let (_, followers) = settled(&cluster).await;
         cluster.kill(followers[victim]).await;
         let (leader, _) = settled(&cluster).await;
-        assert_eq!(within(leader.read(|view| meta::all_nodes(view))).await.map(|nodes| nodes.len()), Ok(1));
+        assert_eq!(
+            within(leader.read(|view| meta::all_nodes(view))).await.map(|nodes| nodes.len()),
+            Ok(1)
+        );
     }
 }
 
@@ -89,14 +95,19 @@ async fn records_in_memory_are_looked_up_without_another_thread() {
     let test_thread = std::thread::current().id();
     let is_here = move || std::thread::current().id() == test_thread;
     let find = async || {
-        leader.look_up(move |view| meta::node(view, NodeId(7)).map(|record| (record.is_some(), is_here()))).await
+        leader
+            .look_up(move |view| {
+                meta::node(view, NodeId(7)).map(|record| (record.is_some(), is_here()))
+            })
+            .await
     };
 
     assert_eq!(find().await, Ok((false, false)));
     cluster.write(register(7)).await;
     assert_eq!(find().await, Ok((true, true)));
 
-    let scan = leader.look_up(move |view| meta::all_nodes(view).map(|nodes| (nodes.len(), is_here())));
+    let scan =
+        leader.look_up(move |view| meta::all_nodes(view).map(|nodes| (nodes.len(), is_here())));
     assert_eq!(scan.await, Ok((1, false)));
 }
 
@@ -120,7 +131,10 @@ async fn slow_scans_leave_threads_for_other_reads() {
     });
 
     let lookup = async {
-        wait_until("scans run", || started_scans.load(Ordering::SeqCst) >= METADATA_SCANS_MAX as u64).await;
+        wait_until("scans run", || {
+            started_scans.load(Ordering::SeqCst) >= METADATA_SCANS_MAX as u64
+        })
+        .await;
         assert_eq!(within(leader.look_up(|view| meta::node(view, NodeId(7)))).await, Ok(None));
         assert_eq!(started_scans.load(Ordering::SeqCst), METADATA_SCANS_MAX as u64);
         drop(release);
@@ -135,8 +149,16 @@ async fn a_node_reports_its_term_only_for_its_present_log() {
     let (leader, _) = settled(&cluster).await;
     let world = World::production("other");
     let peers = cluster.endpoint(&world, Role::Metadata, "2", ([127, 0, 0, 1], 0).into()).peers();
-    let node = Destination { address: cluster.nodes[&NodeId(1)].address, role: Role::Metadata, node: Some(NodeId(1)) };
-    let ask = async |to| peers.call(&node, ConnectionClass::Control, &ShowTerm { to }, Instant::now() + PATIENCE).await;
+    let node = Destination {
+        address: cluster.nodes[&NodeId(1)].address,
+        role: Role::Metadata,
+        node: Some(NodeId(1)),
+    };
+    let ask = async |to| {
+        peers
+            .call(&node, ConnectionClass::Control, &ShowTerm { to }, Instant::now() + PATIENCE)
+            .await
+    };
 
     assert_eq!(ask(leader.local.member()).await, Ok(leader.state().term));
     let old_member = MemberId { log: !leader.local.member().log, ..leader.local.member() };

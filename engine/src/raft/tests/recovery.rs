@@ -7,7 +7,11 @@ use std::io::Write;
 
 impl Cluster {
     /// Recovers the metadata on a stopped node.
-    async fn recover(&self, id: u64, source: RecoverySource) -> Result<RecoveredState, RecoveryError> {
+    async fn recover(
+        &self,
+        id: u64,
+        source: RecoverySource,
+    ) -> Result<RecoveredState, RecoveryError> {
         let NodeData { directory, stores } = &self.directories[&NodeId(id)];
         let world = World::production("recovery");
         let disk = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
@@ -63,7 +67,11 @@ async fn cluster_without_majority() -> (Cluster, [SocketAddr; 3]) {
     }
     cluster.wait_for_equal_states().await;
 
-    let addresses = [cluster.kill(NodeId(1)).await, cluster.kill(NodeId(2)).await, cluster.kill(NodeId(3)).await];
+    let addresses = [
+        cluster.kill(NodeId(1)).await,
+        cluster.kill(NodeId(2)).await,
+        cluster.kill(NodeId(3)).await,
+    ];
     cluster.wipe(NodeId(2));
     cluster.wipe(NodeId(3));
     (cluster, addresses)
@@ -107,7 +115,10 @@ async fn a_backup_restores_the_cluster_if_all_disks_are_lost() {
     let scratch = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let without_snapshot = cluster.back_up(scratch[0].path()).await;
     cluster.node(1).local.raft().trigger().snapshot().await.unwrap();
-    wait_until("there is a snapshot", || cluster.node(1).local.network.machine.current_snapshot().is_some()).await;
+    wait_until("there is a snapshot", || {
+        cluster.node(1).local.network.machine.current_snapshot().is_some()
+    })
+    .await;
     cluster.write(register(2)).await;
     let with_snapshot = cluster.back_up(scratch[1].path()).await;
 
@@ -182,13 +193,15 @@ async fn an_interrupted_restore_starts_again_from_the_backup() {
     let address = cluster.kill(NodeId(1)).await;
 
     // Simulate an interrupted restore: the marker exists, and the metadata differs from the backup.
-    std::fs::write(cluster.directories[&NodeId(1)].directory.path().join("raft/recovering"), b"R").unwrap();
+    std::fs::write(cluster.directories[&NodeId(1)].directory.path().join("raft/recovering"), b"R")
+        .unwrap();
     for source in [RecoverySource::Own, RecoverySource::DryRun] {
         let outcome = cluster.recover(1, source).await;
         assert!(matches!(outcome, Err(RecoveryError::RestoreInterrupted)), "{outcome:?}");
     }
 
-    std::fs::remove_dir_all(cluster.directories[&NodeId(1)].directory.path().join("raft/log")).unwrap();
+    std::fs::remove_dir_all(cluster.directories[&NodeId(1)].directory.path().join("raft/log"))
+        .unwrap();
     cluster.recover(1, backup).await.unwrap();
     cluster.start_node(NodeId(1), address).await;
     cluster.write(register(3)).await;

@@ -1,6 +1,7 @@
 //! Converts between the grants of an ACL and the rights of users and groups.
 //!
-//! The command line can grant rights and use groups that S3 cannot express. They get custom permission names and URIs here, so that an ACL survives being read and written back.
+//! The command line can grant rights and use groups that S3 cannot express. They get custom
+//! permission names and URIs here, so that an ACL survives being read and written back.
 
 use dfs_core::wire::metadata::{ANONYMOUS, BucketAcl, EVERYONE, Principal, Right, Rights};
 use s3s::dto::{self, BucketCannedACL, Permission};
@@ -54,7 +55,10 @@ impl<'a> AclHeaders<'a> {
         for (permission, grantees) in self.grant_headers() {
             for grantee in grantees.split(',') {
                 let (kind, value) = grantee.split_once('=').unwrap_or_default();
-                grants.push((parse_grantee(kind.trim(), value.trim().trim_matches('"'))?, permission));
+                grants.push((
+                    parse_grantee(kind.trim(), value.trim().trim_matches('"'))?,
+                    permission,
+                ));
             }
         }
         combine(&grants)
@@ -79,7 +83,9 @@ fn parse_canned(canned: &str) -> S3Result<BucketAcl> {
     let read = Right::List | Right::Read;
 
     match canned {
-        BucketCannedACL::PRIVATE | "bucket-owner-read" | "bucket-owner-full-control" => Ok(BucketAcl::new()),
+        BucketCannedACL::PRIVATE | "bucket-owner-read" | "bucket-owner-full-control" => {
+            Ok(BucketAcl::new())
+        }
         BucketCannedACL::PUBLIC_READ => Ok(group(ANONYMOUS, read)),
         BucketCannedACL::PUBLIC_READ_WRITE => Ok(group(ANONYMOUS, read | Right::Write.into())),
         BucketCannedACL::AUTHENTICATED_READ => Ok(group(EVERYONE, read)),
@@ -88,7 +94,10 @@ fn parse_canned(canned: &str) -> S3Result<BucketAcl> {
 }
 
 /// Returns the grants of an XML ACL. Fails if it names an owner other than `owner`.
-pub(super) fn parse_document(document: &dto::AccessControlPolicy, owner: &str) -> S3Result<BucketAcl> {
+pub(super) fn parse_document(
+    document: &dto::AccessControlPolicy,
+    owner: &str,
+) -> S3Result<BucketAcl> {
     let new_owner = document.owner.as_ref().and_then(|owner| owner.id.as_deref());
     if new_owner.is_some_and(|new_owner| new_owner != owner) {
         return Err(s3_error!(AccessDenied, "an ACL cannot change the owner"));
@@ -103,9 +112,14 @@ pub(super) fn parse_document(document: &dto::AccessControlPolicy, owner: &str) -
             dto::Type::CANONICAL_USER => ("id", &grantee.id),
             dto::Type::GROUP => ("uri", &grantee.uri),
             dto::Type::AMAZON_CUSTOMER_BY_EMAIL => ("emailAddress", &grantee.email_address),
-            other => return Err(s3_error!(MalformedACLError, "there is no type of grantee {other:?}")),
+            other => {
+                return Err(s3_error!(MalformedACLError, "there is no type of grantee {other:?}"));
+            }
         };
-        grants.push((parse_grantee(kind, value.as_deref().unwrap_or_default())?, permission.as_str()));
+        grants.push((
+            parse_grantee(kind, value.as_deref().unwrap_or_default())?,
+            permission.as_str(),
+        ));
     }
 
     combine(&grants)
@@ -118,34 +132,44 @@ fn parse_grantee(kind: &str, value: &str) -> S3Result<Principal> {
         ("uri", AUTHENTICATED_USERS) => Some(Principal::Group(EVERYONE.to_owned())),
         ("uri", uri) => uri.strip_prefix(GROUP).map(|group| Principal::Group(group.to_owned())),
         ("emailaddress", _) => {
-            return Err(s3_error!(UnresolvableGrantByEmailAddress, "users have no addresses; give the name as the id"));
+            return Err(s3_error!(
+                UnresolvableGrantByEmailAddress,
+                "users have no addresses; give the name as the id"
+            ));
         }
         _ => None,
     };
 
     let principal = principal.filter(|principal| Principal::is_name(principal.name()));
-    principal.ok_or_else(|| s3_error!(InvalidArgument, "the grantee {value:?} is no user and no group"))
+    principal
+        .ok_or_else(|| s3_error!(InvalidArgument, "the grantee {value:?} is no user and no group"))
 }
 
 /// Adds up the permissions of each grantee.
 fn combine(grants: &[(Principal, &str)]) -> S3Result<BucketAcl> {
-    let is_about_acl = |permission: &str| matches!(permission, Permission::READ_ACP | Permission::WRITE_ACP);
+    let is_about_acl =
+        |permission: &str| matches!(permission, Permission::READ_ACP | Permission::WRITE_ACP);
 
     let mut acl = BucketAcl::new();
-    for (principal, permission) in grants.iter().filter(|(_, permission)| !is_about_acl(permission)) {
+    for (principal, permission) in grants.iter().filter(|(_, permission)| !is_about_acl(permission))
+    {
         let entry = permissions().into_iter().find(|(name, _)| name == permission);
-        let (_, new_rights) =
-            entry.ok_or_else(|| s3_error!(MalformedACLError, "there is no permission {permission:?}"))?;
+        let (_, new_rights) = entry
+            .ok_or_else(|| s3_error!(MalformedACLError, "there is no permission {permission:?}"))?;
         let rights = acl.entry(principal.clone()).or_default();
         *rights = *rights | new_rights;
     }
 
     // READ_ACP and WRITE_ACP have no right of their own, so accept them only along with `manage`.
     let manages = |principal| acl.get(principal).is_some_and(|rights| rights.has(Right::Manage));
-    match grants.iter().find(|(principal, permission)| is_about_acl(permission) && !manages(principal)) {
-        Some((_, permission)) => {
-            Err(s3_error!(NotImplemented, "{permission} is only supported as a part of FULL_CONTROL"))
-        }
+    match grants
+        .iter()
+        .find(|(principal, permission)| is_about_acl(permission) && !manages(principal))
+    {
+        Some((_, permission)) => Err(s3_error!(
+            NotImplemented,
+            "{permission} is only supported as a part of FULL_CONTROL"
+        )),
         None => Ok(acl),
     }
 }
@@ -179,11 +203,21 @@ pub(super) fn show(acl: &BucketAcl) -> Vec<dto::Grant> {
 fn show_grantee(principal: &Principal) -> dto::Grantee {
     let (kind, id, uri) = match principal {
         Principal::User(user) => (dto::Type::CANONICAL_USER, Some(user.clone()), None),
-        Principal::Group(group) if group == ANONYMOUS => (dto::Type::GROUP, None, Some(ALL_USERS.to_owned())),
-        Principal::Group(group) if group == EVERYONE => (dto::Type::GROUP, None, Some(AUTHENTICATED_USERS.to_owned())),
+        Principal::Group(group) if group == ANONYMOUS => {
+            (dto::Type::GROUP, None, Some(ALL_USERS.to_owned()))
+        }
+        Principal::Group(group) if group == EVERYONE => {
+            (dto::Type::GROUP, None, Some(AUTHENTICATED_USERS.to_owned()))
+        }
         Principal::Group(group) => (dto::Type::GROUP, None, Some(format!("{GROUP}{group}"))),
     };
-    dto::Grantee { type_: dto::Type::from_static(kind), display_name: id.clone(), id, uri, email_address: None }
+    dto::Grantee {
+        type_: dto::Type::from_static(kind),
+        display_name: id.clone(),
+        id,
+        uri,
+        email_address: None,
+    }
 }
 
 #[cfg(test)]
@@ -197,10 +231,15 @@ mod tests {
             for bits in 1..16 {
                 let subset = Right::ALL.into_iter().filter(|right| bits & (1 << *right as u8) != 0);
                 let rights = subset.fold(Rights::NONE, |rights, right| rights | right.into());
-                let acl =
-                    BucketAcl::from([(Principal::User("ann".to_owned()), Rights::ALL), (principal.clone(), rights)]);
+                let acl = BucketAcl::from([
+                    (Principal::User("ann".to_owned()), Rights::ALL),
+                    (principal.clone(), rights),
+                ]);
 
-                let document = dto::AccessControlPolicy { grants: Some(show(&acl)), owner: Some(owner("ann")) };
+                let document = dto::AccessControlPolicy {
+                    grants: Some(show(&acl)),
+                    owner: Some(owner("ann")),
+                };
                 assert_eq!(parse_document(&document, "ann").unwrap(), acl);
             }
         }

@@ -1,6 +1,8 @@
 //! The actions that a policy can name, and the rights that they add up to.
 //!
-//! One right allows several actions. A policy grants the right only if it lists all of the right's main actions. Otherwise a statement meant to allow uploads would also allow deletions. `docs/S3.md` has the same table.
+//! One right allows several actions. A policy grants the right only if it lists all of the right's
+//! main actions. Otherwise a statement meant to allow uploads would also allow deletions.
+//! `docs/S3.md` has the same table.
 
 use dfs_core::wire::metadata::{Right, Rights};
 use s3s::{S3Result, s3_error};
@@ -59,15 +61,19 @@ impl Action {
     /// Returns the actions that match a pattern, ignoring case. A trailing `*` matches any text.
     pub(super) fn named(pattern: &str) -> S3Result<Vec<Action>> {
         let matches = |action: &Action| match pattern.strip_suffix('*') {
-            Some(prefix) => {
-                action.name.get(..prefix.len()).is_some_and(|name_start| name_start.eq_ignore_ascii_case(prefix))
-            }
+            Some(prefix) => action
+                .name
+                .get(..prefix.len())
+                .is_some_and(|name_start| name_start.eq_ignore_ascii_case(prefix)),
             None => action.name.eq_ignore_ascii_case(pattern),
         };
 
         let actions: Vec<Action> = ACTIONS.into_iter().filter(matches).collect();
         if actions.is_empty() {
-            return Err(s3_error!(NotImplemented, "the action {pattern:?} is not supported in a policy"));
+            return Err(s3_error!(
+                NotImplemented,
+                "the action {pattern:?} is not supported in a policy"
+            ));
         }
         Ok(actions)
     }
@@ -82,13 +88,15 @@ impl Action {
 ///
 /// Fails if one of those rights would also allow a main action that is not in `actions`.
 pub(super) fn rights(actions: &BTreeSet<Action>, has_versions: bool) -> S3Result<Rights> {
-    let is_main =
-        |action: &Action| action.need == Need::Always || (action.need == Need::WithVersioning && has_versions);
+    let is_main = |action: &Action| {
+        action.need == Need::Always || (action.need == Need::WithVersioning && has_versions)
+    };
 
     let mut rights = Rights::NONE;
     for action in actions {
         let Some(right) = action.right else { continue };
-        let mut main_actions = ACTIONS.iter().filter(|other| other.right == action.right && is_main(other));
+        let mut main_actions =
+            ACTIONS.iter().filter(|other| other.right == action.right && is_main(other));
         if let Some(missing_action) = main_actions.find(|other| !actions.contains(other)) {
             let name = action.name;
             let missing_name = missing_action.name;

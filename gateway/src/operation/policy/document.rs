@@ -1,6 +1,8 @@
 //! Parses a bucket policy, and translates it into grants.
 //!
-//! A grant can only allow access, and covers a whole directory. The only supported condition is the prefix of a listing. A policy that needs more is refused as a whole, with `NotImplemented` and the name of the element. Invalid policies get `MalformedPolicy`.
+//! A grant can only allow access, and covers a whole directory. The only supported condition is the
+//! prefix of a listing. A policy that needs more is refused as a whole, with `NotImplemented` and
+//! the name of the element. Invalid policies get `MalformedPolicy`.
 
 use super::action::{self, Action};
 use dfs_core::limit::POLICY_GRANTS_MAX;
@@ -17,7 +19,8 @@ const POLICY_BYTES_MAX: usize = 20 * 1024;
 /// The `Condition` of a statement: values by operator, and then by condition key.
 type Condition = BTreeMap<String, BTreeMap<String, Several<serde_json::Value>>>;
 
-// `Document` and `Statement` are structs, so that a repeated element is an error. A map would keep only the last one, and could drop a `Deny`.
+// `Document` and `Statement` are structs, so that a repeated element is an error. A map would keep
+// only the last one, and could drop a `Deny`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 struct Document {
@@ -94,8 +97,8 @@ pub(super) fn parse(text: &str, bucket: &str, has_versions: bool) -> S3Result<Ve
         return Err(s3_error!(MalformedPolicy, "a policy has at most {POLICY_BYTES_MAX} bytes"));
     }
 
-    let document: Document =
-        serde_json::from_str(text).map_err(|cause| s3_error!(MalformedPolicy, "the policy is invalid: {cause}"))?;
+    let document: Document = serde_json::from_str(text)
+        .map_err(|cause| s3_error!(MalformedPolicy, "the policy is invalid: {cause}"))?;
     if !matches!(document.version.as_deref(), None | Some("2008-10-17" | "2012-10-17")) {
         return Err(s3_error!(MalformedPolicy, "the Version of a policy is 2012-10-17"));
     }
@@ -117,7 +120,9 @@ fn to_grants(allowances: &Allowances, has_versions: bool) -> S3Result<Vec<Policy
         // Include the actions that the principal inherits from parent directories.
         let mut actions: BTreeSet<Action> = BTreeSet::new();
         for ((other_directory, other_principal), other_allowance) in allowances {
-            if other_principal == principal && is_within(directory.as_ref(), other_directory.as_ref()) {
+            if other_principal == principal
+                && is_within(directory.as_ref(), other_directory.as_ref())
+            {
                 actions.extend(&other_allowance.actions);
             }
         }
@@ -125,7 +130,11 @@ fn to_grants(allowances: &Allowances, has_versions: bool) -> S3Result<Vec<Policy
         let has_all = allowance.has_all_on_bucket && allowance.has_all_on_objects;
         let rights = if has_all { Rights::ALL } else { action::rights(&actions, has_versions)? };
         if !rights.is_empty() {
-            grants.push(PolicyGrant { below: directory.clone(), principal: principal.clone(), rights });
+            grants.push(PolicyGrant {
+                below: directory.clone(),
+                principal: principal.clone(),
+                rights,
+            });
         }
     }
 
@@ -146,11 +155,15 @@ fn check_elements(statement: &Statement) -> S3Result<()> {
     let unknown_element = statement.others.keys().next().map(String::as_str);
     match (statement.effect.as_str(), unknown_element) {
         ("Allow", None) => Ok(()),
-        ("Allow", Some("NotPrincipal")) => Err(s3_error!(MalformedPolicy, "Allow cannot have a NotPrincipal")),
+        ("Allow", Some("NotPrincipal")) => {
+            Err(s3_error!(MalformedPolicy, "Allow cannot have a NotPrincipal"))
+        }
         ("Allow", Some(element @ ("NotAction" | "NotResource"))) => {
             Err(s3_error!(NotImplemented, "{element} is not supported in a policy"))
         }
-        ("Allow", Some(element)) => Err(s3_error!(MalformedPolicy, "a statement has no element {element:?}")),
+        ("Allow", Some(element)) => {
+            Err(s3_error!(MalformedPolicy, "a statement has no element {element:?}"))
+        }
         ("Deny", _) => Err(s3_error!(NotImplemented, "Deny is not supported in a policy")),
         _ => Err(s3_error!(MalformedPolicy, "the Effect of a statement is Allow or Deny")),
     }
@@ -162,7 +175,10 @@ fn add_statement(statement: &Statement, bucket: &str, allowances: &mut Allowance
     let (Some(principals), Some(patterns), Some(names)) =
         (&statement.principal, &statement.action, &statement.resource)
     else {
-        return Err(s3_error!(MalformedPolicy, "a statement needs a Principal, an Action and a Resource"));
+        return Err(s3_error!(
+            MalformedPolicy,
+            "a statement needs a Principal, an Action and a Resource"
+        ));
     };
 
     let principals = parse_principals(principals)?;
@@ -174,26 +190,37 @@ fn add_statement(statement: &Statement, bucket: &str, allowances: &mut Allowance
 
     // A condition on the listing prefix limits the bucket's actions to those directories.
     if let Some(condition) = &statement.condition {
-        let is_listing =
-            resources == [Resource::Bucket].into() && actions.iter().all(|action| action.is_about_bucket());
+        let is_listing = resources == [Resource::Bucket].into()
+            && actions.iter().all(|action| action.is_about_bucket());
         let directories = if is_listing { listed_directories(condition) } else { None };
         let directories = directories.ok_or_else(|| {
-            s3_error!(NotImplemented, "Condition is not supported in a policy, except for the s3:prefix of a listing")
+            s3_error!(
+                NotImplemented,
+                "Condition is not supported in a policy, except for the s3:prefix of a listing"
+            )
         })?;
 
         for directory in directories {
             for principal in &principals {
-                allowances.entry((directory.clone(), principal.clone())).or_default().actions.extend(&actions);
+                allowances
+                    .entry((directory.clone(), principal.clone()))
+                    .or_default()
+                    .actions
+                    .extend(&actions);
                 check_count(allowances)?;
             }
         }
         return Ok(());
     }
 
-    let has_all = patterns.items().iter().any(|pattern| pattern == "*" || pattern.eq_ignore_ascii_case("s3:*"));
+    let has_all = patterns
+        .items()
+        .iter()
+        .any(|pattern| pattern == "*" || pattern.eq_ignore_ascii_case("s3:*"));
     for resource in &resources {
         for principal in &principals {
-            let directory = if let Resource::Objects(directory) = resource { directory.clone() } else { None };
+            let directory =
+                if let Resource::Objects(directory) = resource { directory.clone() } else { None };
             let allowance = allowances.entry((directory, principal.clone())).or_default();
             allowance.actions.extend(actions.iter().filter(|action| applies(**action, resource)));
             allowance.has_all_on_bucket |= has_all && *resource == Resource::Bucket;
@@ -206,12 +233,19 @@ fn add_statement(statement: &Statement, bucket: &str, allowances: &mut Allowance
 }
 
 /// Expands action patterns. Each pattern must apply to at least one of the resources.
-fn parse_actions(patterns: &[String], resources: &BTreeSet<Resource>) -> S3Result<BTreeSet<Action>> {
+fn parse_actions(
+    patterns: &[String],
+    resources: &BTreeSet<Resource>,
+) -> S3Result<BTreeSet<Action>> {
     let mut actions = BTreeSet::new();
     for pattern in patterns {
         let matches = Action::named(pattern)?;
-        if !matches.iter().any(|action| resources.iter().any(|resource| applies(*action, resource))) {
-            return Err(s3_error!(MalformedPolicy, "the action {pattern:?} applies to no resource of its statement"));
+        if !matches.iter().any(|action| resources.iter().any(|resource| applies(*action, resource)))
+        {
+            return Err(s3_error!(
+                MalformedPolicy,
+                "the action {pattern:?} applies to no resource of its statement"
+            ));
         }
         actions.extend(matches);
     }
@@ -221,7 +255,10 @@ fn parse_actions(patterns: &[String], resources: &BTreeSet<Resource>) -> S3Resul
 
 fn check_count(allowances: &Allowances) -> S3Result<()> {
     if allowances.len() > POLICY_GRANTS_MAX {
-        return Err(s3_error!(MalformedPolicy, "a policy stands for at most {POLICY_GRANTS_MAX} grants"));
+        return Err(s3_error!(
+            MalformedPolicy,
+            "a policy stands for at most {POLICY_GRANTS_MAX} grants"
+        ));
     }
     Ok(())
 }
@@ -242,7 +279,9 @@ fn listed_directories(condition: &Condition) -> Option<Vec<Option<FileName>>> {
     for value in keys.get("s3:prefix")?.items() {
         let directory = match value.as_str()? {
             "" => None,
-            prefix if allows_wildcard => Some(directory_of(prefix.strip_suffix('*').unwrap_or(prefix))?),
+            prefix if allows_wildcard => {
+                Some(directory_of(prefix.strip_suffix('*').unwrap_or(prefix))?)
+            }
             prefix => Some(directory_of(prefix)?),
         };
         directories.push(directory);
@@ -273,7 +312,10 @@ fn parse_principals(principals: &Principals) -> S3Result<BTreeSet<Principal>> {
             .iter()
             .flat_map(|(kind, names)| names.items().iter().map(|name| parse_principal(kind, name)))
             .collect(),
-        _ => Err(s3_error!(MalformedPolicy, "a Principal is \"*\", or an object with the element AWS")),
+        _ => Err(s3_error!(
+            MalformedPolicy,
+            "a Principal is \"*\", or an object with the element AWS"
+        )),
     }
 }
 
@@ -290,14 +332,16 @@ fn parse_principal(kind: &str, text: &str) -> S3Result<Principal> {
     principal.filter(|principal| Principal::is_name(principal.name())).ok_or_else(|| {
         s3_error!(
             NotImplemented,
-            "the principal {text:?} is not supported; use *, arn:aws:iam:::user/NAME or arn:aws:iam:::group/NAME"
+            "the principal {text:?} is not supported; use *, arn:aws:iam:::user/NAME or \
+             arn:aws:iam:::group/NAME"
         )
     })
 }
 
 /// Parses a resource ARN, which must cover this bucket or whole directories in it.
 fn parse_resource(text: &str, bucket: &str) -> S3Result<Vec<Resource>> {
-    let path = if text == "*" { text } else { text.strip_prefix("arn:aws:s3:::").unwrap_or_default() };
+    let path =
+        if text == "*" { text } else { text.strip_prefix("arn:aws:s3:::").unwrap_or_default() };
     let (bucket_pattern, keys) = match path.split_once('/') {
         Some((bucket_pattern, keys)) => (bucket_pattern, Some(keys)),
         None => (path, None),
@@ -311,11 +355,15 @@ fn parse_resource(text: &str, bucket: &str) -> S3Result<Vec<Resource>> {
         None => Ok(vec![Resource::Bucket, Resource::Objects(None)]),
         Some("*") => Ok(vec![Resource::Objects(None)]),
         Some(keys) => match keys.strip_suffix('*').and_then(directory_of) {
-            // Require the bucket's name. A `*` also matches slashes, so `*/logs/*` would mean `logs` at any depth.
-            Some(directory) if bucket_pattern == bucket => Ok(vec![Resource::Objects(Some(directory))]),
+            // Require the bucket's name. A `*` also matches slashes, so `*/logs/*` would mean
+            // `logs` at any depth.
+            Some(directory) if bucket_pattern == bucket => {
+                Ok(vec![Resource::Objects(Some(directory))])
+            }
             _ => Err(s3_error!(
                 NotImplemented,
-                "the resource {text:?} is not supported; it must be a whole directory, such as logs/*"
+                "the resource {text:?} is not supported; it must be a whole directory, such as \
+                 logs/*"
             )),
         },
     }
@@ -340,7 +388,8 @@ mod tests {
     }
 
     fn allow(actions: &[&str], resources: &[&str]) -> Value {
-        let resources: Vec<String> = resources.iter().map(|resource| format!("arn:aws:s3:::{resource}")).collect();
+        let resources: Vec<String> =
+            resources.iter().map(|resource| format!("arn:aws:s3:::{resource}")).collect();
         json!({ "Effect": "Allow", "Principal": { "AWS": "bob" }, "Action": actions, "Resource": resources })
     }
 
@@ -353,9 +402,17 @@ mod tests {
             (&["s3:*"], &["b/*"], "/ user bob read,write"),
             (&["s3:*"], &["b", "b/in/*"], "/ user bob list; in user bob list,read,write"),
             (&["s3:*"], &["b", "b/*"], "/ user bob list,read,write,manage"),
-            (&["s3:Get*", "s3:List*", "s3:Put*", "s3:Delete*"], &["*"], "/ user bob list,read,write"),
+            (
+                &["s3:Get*", "s3:List*", "s3:Put*", "s3:Delete*"],
+                &["*"],
+                "/ user bob list,read,write",
+            ),
         ] {
-            assert_eq!(check(allow(actions, resources), false), expected, "{actions:?} {resources:?}");
+            assert_eq!(
+                check(allow(actions, resources), false),
+                expected,
+                "{actions:?} {resources:?}"
+            );
         }
     }
 
@@ -365,9 +422,18 @@ mod tests {
         let delete = &["s3:DeleteObject"];
 
         assert_eq!(check(allow(put, &["b/*"]), false), "NotImplemented");
-        assert_eq!(check(json!([allow(put, &["b/*"]), allow(delete, &["b/tmp/*"])]), false), "NotImplemented");
-        assert_eq!(check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), false), "/ user bob write");
-        assert_eq!(check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), true), "NotImplemented");
+        assert_eq!(
+            check(json!([allow(put, &["b/*"]), allow(delete, &["b/tmp/*"])]), false),
+            "NotImplemented"
+        );
+        assert_eq!(
+            check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), false),
+            "/ user bob write"
+        );
+        assert_eq!(
+            check(json!([allow(put, &["b/*"]), allow(delete, &["b/*"])]), true),
+            "NotImplemented"
+        );
 
         assert_eq!(check(allow(&["s3:GetObject"], &["b/*"]), true), "NotImplemented");
         assert_eq!(check(allow(&["s3:GetObjectTagging"], &["b/*"]), false), "NotImplemented");
@@ -375,12 +441,22 @@ mod tests {
 
     #[test]
     fn what_no_grant_can_say_is_refused() {
-        for resource in ["b/key", "b/st*rt*", "b/*/x/*", "*/x/*", "b/${aws:username}/*", "b/../*", "b/"] {
-            assert_eq!(check(allow(&["s3:GetObject"], &[resource]), false), "NotImplemented", "{resource}");
+        for resource in
+            ["b/key", "b/st*rt*", "b/*/x/*", "*/x/*", "b/${aws:username}/*", "b/../*", "b/"]
+        {
+            assert_eq!(
+                check(allow(&["s3:GetObject"], &[resource]), false),
+                "NotImplemented",
+                "{resource}"
+            );
         }
 
         for resource in ["other/*", "b"] {
-            assert_eq!(check(allow(&["s3:GetObject"], &[resource]), false), "MalformedPolicy", "{resource}");
+            assert_eq!(
+                check(allow(&["s3:GetObject"], &[resource]), false),
+                "MalformedPolicy",
+                "{resource}"
+            );
         }
 
         for (element, value) in [
@@ -399,8 +475,7 @@ mod tests {
 
     #[test]
     fn a_repeated_element_cannot_hide_a_deny() {
-        let text =
-            r#"{"Statement": {"Effect": "Deny", "Effect": "Allow", "Principal": "*", "Action": "*", "Resource": "*"}}"#;
+        let text = r#"{"Statement": {"Effect": "Deny", "Effect": "Allow", "Principal": "*", "Action": "*", "Resource": "*"}}"#;
         assert_eq!(parse(text, "b", false).unwrap_err().code().as_str(), "MalformedPolicy");
     }
 }

@@ -23,11 +23,13 @@ pub struct S3BenchReport {
 /// The results for one kind of request.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct S3WorkReport {
-    /// `large PUT`, `large GET`, `small PUT`, `small GET`, `list page`, `complete` or `many at once`.
+    /// `large PUT`, `large GET`, `small PUT`, `small GET`, `list page`, `complete` or
+    /// `many at once`.
     work: &'static str,
     /// Number of successful requests.
     pub operations: u64,
-    /// Number of requests that were repeated, because the gateway was busy or the connection failed.
+    /// Number of requests that were repeated, because the gateway was busy or the connection
+    /// failed.
     retries: u64,
     /// The duration of the measurement.
     seconds: f64,
@@ -37,7 +39,8 @@ pub struct S3WorkReport {
     latency_ms: LatencyReport,
     /// CPU time of the gateway; null if it has ended.
     gateway_cpu_ms: Option<u64>,
-    /// CPU time of all metadata and storage nodes; null if one of them did not report or was restarted.
+    /// CPU time of all metadata and storage nodes; null if one of them did not report or was
+    /// restarted.
     nodes_cpu_ms: Option<u64>,
 }
 
@@ -53,7 +56,16 @@ impl S3WorkReport {
         let seconds = measurement.elapsed.as_secs_f64();
         let bytes = measurement.bytes;
         let latency_ms = LatencyReport::of(&measurement.latencies);
-        S3WorkReport { work, operations, retries, seconds, bytes, latency_ms, gateway_cpu_ms, nodes_cpu_ms }
+        S3WorkReport {
+            work,
+            operations,
+            retries,
+            seconds,
+            bytes,
+            latency_ms,
+            gateway_cpu_ms,
+            nodes_cpu_ms,
+        }
     }
 
     /// Formats CPU time per GiB for large requests, and per request for small ones.
@@ -73,11 +85,21 @@ impl S3BenchReport {
     pub fn text(&self, lay_out: LayOut) -> String {
         let mut table = Table::new(
             lay_out,
-            ["WORK", ">OPS/S", ">THROUGHPUT", ">P50", ">P99", ">GATEWAY CPU", ">NODES CPU", ">RETRIES"],
+            [
+                "WORK",
+                ">OPS/S",
+                ">THROUGHPUT",
+                ">P50",
+                ">P99",
+                ">GATEWAY CPU",
+                ">NODES CPU",
+                ">RETRIES",
+            ],
         );
 
         for result in &self.work {
-            let throughput = format!("{}/s", ByteCount((result.bytes as f64 / result.seconds) as u64));
+            let throughput =
+                format!("{}/s", ByteCount((result.bytes as f64 / result.seconds) as u64));
             table.row([
                 &result.work,
                 &format_args!("{:.1}", result.operations as f64 / result.seconds),
@@ -90,7 +112,9 @@ impl S3BenchReport {
             ]);
         }
 
-        let memory = self.gateway_memory_peak_bytes.map_or("?".to_owned(), |bytes| ByteCount(bytes).to_string());
+        let memory = self
+            .gateway_memory_peak_bytes
+            .map_or("?".to_owned(), |bytes| ByteCount(bytes).to_string());
         format!("{table}\nPeak memory of the gateway since it started: {memory}\n")
     }
 }

@@ -66,7 +66,19 @@ impl<'a> S3Bench<'a> {
         let idle = RefCell::default();
         let retries = Cell::new(0);
         let last_success = Cell::new(Instant::now());
-        Ok(S3Bench { world, client, s3, pid, bucket, plan, notes, content, idle, retries, last_success })
+        Ok(S3Bench {
+            world,
+            client,
+            s3,
+            pid,
+            bucket,
+            plan,
+            notes,
+            content,
+            idle,
+            retries,
+            last_success,
+        })
     }
 
     /// Measures each kind of request in turn.
@@ -76,22 +88,35 @@ impl<'a> S3Bench<'a> {
         let small_bytes = SMALL_BYTES as u64;
         let no_time_limit = Duration::MAX;
 
-        // Upload the source of the multipart copies. This also opens the gateway's connections before the first measurement.
+        // Upload the source of the multipart copies. This also opens the gateway's connections
+        // before the first measurement.
         self.put("part", PART_BYTES_MIN).await?;
         let mut work = vec![
-            self.measure("large PUT", 1, 1, no_time_limit, async |_| self.put("large", size).await).await?,
-            self.measure("large GET", 1, u64::MAX, duration, async |_| self.get("large", size).await).await?,
+            self.measure("large PUT", 1, 1, no_time_limit, async |_| self.put("large", size).await)
+                .await?,
+            self.measure("large GET", 1, u64::MAX, duration, async |_| {
+                self.get("large", size).await
+            })
+            .await?,
         ];
 
         let put = async |number| self.put(&format!("small/{number}"), small_bytes).await;
         let small_puts = self.measure("small PUT", parallel, u64::MAX, duration, put).await?;
         let count = small_puts.operations;
         let get = async |number| self.get(&format!("small/{}", number % count), small_bytes).await;
-        work.extend([small_puts, self.measure("small GET", parallel, u64::MAX, duration, get).await?]);
+        work.extend([
+            small_puts,
+            self.measure("small GET", parallel, u64::MAX, duration, get).await?,
+        ]);
 
         self.notes.tell(format_args!("creating {keys} keys"));
-        repeat(PREPARING_PARALLEL, keys, no_time_limit, async |number| self.put(&listed_key(number), 0).await).await?;
-        work.push(self.measure("list page", 1, u64::MAX, duration, async |_| self.list().await).await?);
+        repeat(PREPARING_PARALLEL, keys, no_time_limit, async |number| {
+            self.put(&listed_key(number), 0).await
+        })
+        .await?;
+        work.push(
+            self.measure("list page", 1, u64::MAX, duration, async |_| self.list().await).await?,
+        );
 
         let (complete, parts) = self.copy_parts().await?;
         let complete = async |_| self.send(complete.clone(), parts.as_bytes()).await.map(|_| 0);
@@ -101,7 +126,10 @@ impl<'a> S3Bench<'a> {
             0 => self.put(&format!("many/{number}"), PART_BYTES_MIN).await,
             _ => self.get("part", PART_BYTES_MIN).await,
         };
-        work.push(self.measure("many at once", transfers, transfers.into(), no_time_limit, transfer).await?);
+        work.push(
+            self.measure("many at once", transfers, transfers.into(), no_time_limit, transfer)
+                .await?,
+        );
 
         Ok(S3BenchReport { work, gateway_memory_peak_bytes: self.gateway_memory_peak() })
     }
@@ -137,10 +165,14 @@ impl<'a> S3Bench<'a> {
     }
 
     /// Runs a request on an idle connection, and repeats it while the gateway is busy.
-    async fn retry<T>(&self, request: impl AsyncFn(&mut Connection) -> Result<T, Failure>) -> Result<T, Failure> {
+    async fn retry<T>(
+        &self,
+        request: impl AsyncFn(&mut Connection) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let idle = self.idle.borrow_mut().pop();
-        let mut connection =
-            idle.unwrap_or_else(|| Connection::new(self.world, self.s3.endpoint(), self.s3.credentials.clone()));
+        let mut connection = idle.unwrap_or_else(|| {
+            Connection::new(self.world, self.s3.endpoint(), self.s3.credentials.clone())
+        });
 
         loop {
             match request(&mut connection).await {
@@ -150,7 +182,8 @@ impl<'a> S3Bench<'a> {
                     return Ok(result);
                 }
                 Err(failure)
-                    if failure.kind == FailureKind::Unavailable && self.last_success.get().elapsed() < STALL_MAX =>
+                    if failure.kind == FailureKind::Unavailable
+                        && self.last_success.get().elapsed() < STALL_MAX =>
                 {
                     self.retries.set(self.retries.get() + 1);
                     sleep(self.world.entropy.jitter(RETRY_PAUSE)).await;
@@ -174,7 +207,9 @@ impl<'a> S3Bench<'a> {
             // The bytes that are still expected, or `None` after a mismatch.
             let mut rest = Some(&self.content[..size as usize]);
             connection
-                .fetch(self.request("GET", key), |piece| rest = rest.and_then(|bytes| bytes.strip_prefix(piece)))
+                .fetch(self.request("GET", key), |piece| {
+                    rest = rest.and_then(|bytes| bytes.strip_prefix(piece))
+                })
                 .await?;
 
             match rest {
@@ -191,13 +226,20 @@ impl<'a> S3Bench<'a> {
     /// Lists a page that begins at a random key.
     async fn list(&self) -> Result<u64, Failure> {
         let page_keys = self.plan.keys.min(PAGE_KEYS);
-        let mut request = Request::new("GET", self.bucket.as_str()).query("list-type", 2).query("prefix", "keys/");
+        let mut request = Request::new("GET", self.bucket.as_str())
+            .query("list-type", 2)
+            .query("prefix", "keys/");
         let first_key = self.world.entropy.number() % (self.plan.keys - page_keys + 1);
         if first_key > 0 {
             request = request.query("start-after", listed_key(first_key - 1));
         }
 
-        match self.send(request, &[]).await?.element("KeyCount").and_then(|count| count.parse::<u64>().ok()) {
+        match self
+            .send(request, &[])
+            .await?
+            .element("KeyCount")
+            .and_then(|count| count.parse::<u64>().ok())
+        {
             Some(count) if page_keys == count => Ok(0),
             _ => Err(Failure::new(
                 FailureKind::Other,
@@ -212,22 +254,34 @@ impl<'a> S3Bench<'a> {
     async fn copy_parts(&self) -> Result<(Request, String), Failure> {
         self.notes.tell(format_args!("copying {} parts", self.plan.parts));
         let element = |response: Response, name: &str| {
-            let missing =
-                || Failure::new(FailureKind::Other, format_args!("the response of the gateway has no {name}"));
+            let missing = || {
+                Failure::new(
+                    FailureKind::Other,
+                    format_args!("the response of the gateway has no {name}"),
+                )
+            };
             response.element(name).map(str::to_owned).ok_or_else(missing)
         };
 
-        let id = element(self.send(self.request("POST", "joined").query("uploads", ""), &[]).await?, "UploadId")?;
+        let id = element(
+            self.send(self.request("POST", "joined").query("uploads", ""), &[]).await?,
+            "UploadId",
+        )?;
 
         let parts = RefCell::new(BTreeMap::new());
         let copy = async |index: u64| {
             let number = index + 1;
             let source = format!("{}/part", self.bucket);
-            let request = self.request("PUT", "joined").query("uploadId", &id).query("partNumber", number);
-            let tag = element(self.send(request.header("x-amz-copy-source", source), &[]).await?, "ETag")?;
-            parts
-                .borrow_mut()
-                .insert(number, format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>"));
+            let request =
+                self.request("PUT", "joined").query("uploadId", &id).query("partNumber", number);
+            let tag = element(
+                self.send(request.header("x-amz-copy-source", source), &[]).await?,
+                "ETag",
+            )?;
+            parts.borrow_mut().insert(
+                number,
+                format!("<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>"),
+            );
             Ok(0)
         };
         repeat(PREPARING_PARALLEL, self.plan.parts.into(), Duration::MAX, copy).await?;
@@ -250,7 +304,8 @@ impl<'a> S3Bench<'a> {
     /// Returns the gateway's peak resident memory in bytes.
     fn gateway_memory_peak(&self) -> Option<u64> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
-        let kibibytes = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"))?;
+        let kibibytes =
+            status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"))?;
         Some(kibibytes.trim().parse::<u64>().ok()? * 1024)
     }
 }

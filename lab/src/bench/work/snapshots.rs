@@ -1,6 +1,8 @@
 //! Measures snapshot operations.
 //!
-//! The snapshots cover the directory of round 0, which also contains the files of `--files`. Each round deletes its snapshots, so the small writes, reads and listings at the start of a round are a baseline without snapshots.
+//! The snapshots cover the directory of round 0, which also contains the files of `--files`. Each
+//! round deletes its snapshots, so the small writes, reads and listings at the start of a round are
+//! a baseline without snapshots.
 
 use super::{Bench, Measurement, Task, file_name, repeat};
 use dfs_client::failure::Failure;
@@ -58,7 +60,8 @@ pub enum SnapshotTask {
     Restore,
     /// Delete all snapshots.
     ///
-    /// Each file name that changed since a snapshot counts as one operation, and frees about two rows of metadata.
+    /// Each file name that changed since a snapshot counts as one operation, and frees about two
+    /// rows of metadata.
     Free,
     /// The small writes that ran during [`SnapshotTask::Free`].
     WriteMeanwhile,
@@ -108,8 +111,13 @@ impl Bench {
     }
 
     async fn put_small(&self, directory: &str, number: u64) -> Result<u64, Failure> {
-        let request = UploadRequest::new(file_name(format!("{directory}small-{number}"))?, WallTime(0));
-        Ok(self.client.upload(self.small.clone(), UploadRequest { replace: Replace::Any, ..request }).await?.size)
+        let request =
+            UploadRequest::new(file_name(format!("{directory}small-{number}"))?, WallTime(0));
+        Ok(self
+            .client
+            .upload(self.small.clone(), UploadRequest { replace: Replace::Any, ..request })
+            .await?
+            .size)
     }
 
     /// Creates the files and the snapshot that `task` needs. This time is not measured.
@@ -126,13 +134,20 @@ impl Bench {
             self.snapshots()?.create(LAST).await?;
         } else if task == SnapshotTask::Compare {
             // Replace files, so that the live tree differs from the last snapshot.
-            repeat(parallel, CHANGES, Duration::MAX, async |number| self.put_small(&directory, number).await).await?;
+            repeat(parallel, CHANGES, Duration::MAX, async |number| {
+                self.put_small(&directory, number).await
+            })
+            .await?;
         }
         Ok(())
     }
 
     /// Measures one snapshot task.
-    pub(super) async fn measure_snapshots(&self, task: SnapshotTask, parallel: u16) -> Result<Measurement, Failure> {
+    pub(super) async fn measure_snapshots(
+        &self,
+        task: SnapshotTask,
+        parallel: u16,
+    ) -> Result<Measurement, Failure> {
         let snapshots = self.snapshots()?;
         let progress = &self.snapshots;
         let round = self.round.get();
@@ -142,27 +157,47 @@ impl Bench {
         match task {
             SnapshotTask::Take => {
                 progress.has_snapshots.set(true);
-                let take =
-                    async |number: u64| snapshots.create(&number.to_string()).await.map(|_| 0).map_err(Failure::from);
+                let take = async |number: u64| {
+                    snapshots.create(&number.to_string()).await.map(|_| 0).map_err(Failure::from)
+                };
                 repeat(1, SNAPSHOTS, Duration::MAX, take).await
             }
             SnapshotTask::WriteBeside => {
                 let other_directory = format!("{}beside-{round}/", self.prefix);
-                self.repeat(parallel, u64::MAX, async |number| self.put_small(&other_directory, number).await).await
+                self.repeat(parallel, u64::MAX, async |number| {
+                    self.put_small(&other_directory, number).await
+                })
+                .await
             }
             SnapshotTask::WriteBelow => {
                 let measurement = self
-                    .repeat(parallel, u64::MAX, async |number| self.put_small(&live_directory, number).await)
+                    .repeat(parallel, u64::MAX, async |number| {
+                        self.put_small(&live_directory, number).await
+                    })
                     .await?;
                 progress.files.set(measurement.latencies.len());
                 Ok(measurement)
             }
             SnapshotTask::Read => {
-                let name = |number| file_name(format!("{snapshot_directory}small-{}", number % progress.files.get()));
-                self.repeat(parallel, u64::MAX, async |number| Ok(self.get(name(number)?).await?)).await
+                let name = |number| {
+                    file_name(format!(
+                        "{snapshot_directory}small-{}",
+                        number % progress.files.get()
+                    ))
+                };
+                self.repeat(parallel, u64::MAX, async |number| Ok(self.get(name(number)?).await?))
+                    .await
             }
             SnapshotTask::List => {
-                let list = async |_| Ok(self.client.tree().list(snapshot_directory.clone()).next().await.map(|_| 0)?);
+                let list = async |_| {
+                    Ok(self
+                        .client
+                        .tree()
+                        .list(snapshot_directory.clone())
+                        .next()
+                        .await
+                        .map(|_| 0)?)
+                };
                 self.repeat(parallel, u64::MAX, list).await
             }
             SnapshotTask::Compare => {
@@ -177,7 +212,9 @@ impl Bench {
                 .await
             }
             SnapshotTask::Free => self.free_beside_writes(parallel).await,
-            SnapshotTask::WriteMeanwhile => Ok(progress.written_meanwhile.take().expect("the task before has run")),
+            SnapshotTask::WriteMeanwhile => {
+                Ok(progress.written_meanwhile.take().expect("the task before has run"))
+            }
         }
     }
 
@@ -213,11 +250,15 @@ impl Bench {
         self.snapshots.written_meanwhile.set(Some(writes));
 
         // The deletion was recorded once. Count it once for each changed name instead.
-        deletion.latencies.saturating_record_n(deletion.latencies.max(), self.snapshots.files.get() + CHANGES - 1);
+        deletion.latencies.saturating_record_n(
+            deletion.latencies.max(),
+            self.snapshots.files.get() + CHANGES - 1,
+        );
         Ok(deletion)
     }
 
-    /// Deletes all snapshots of the benchmark, the oldest first, and waits until their rows are gone.
+    /// Deletes all snapshots of the benchmark, the oldest first, and waits until their rows are
+    /// gone.
     pub(super) async fn delete_snapshots(&self) -> Result<(), Failure> {
         if !self.snapshots.has_snapshots.get() {
             return Ok(());
@@ -230,7 +271,14 @@ impl Bench {
         }
 
         let is_root = |directory: &[u8]| directory == root.as_bytes();
-        while self.client.tree().snapshot_roots().await?.iter().any(|entry| is_root(&entry.directory[..])) {
+        while self
+            .client
+            .tree()
+            .snapshot_roots()
+            .await?
+            .iter()
+            .any(|entry| is_root(&entry.directory[..]))
+        {
             sleep(DELETION_POLL).await;
         }
         self.snapshots.has_snapshots.set(false);

@@ -25,8 +25,18 @@ fn seconds_until_due(change: impl Fn(&mut InodeState)) -> Option<u32> {
 }
 
 /// Reports a failed write-back. Returns whether the changes are kept for a retry.
-fn fail(state: &mut InodeState, cause: StoreError, written: Option<StagedUpload>, now: Instant) -> bool {
-    state.handle_failed(cause, StoreProgress { tries: CommitTries::new(RequestId(1)), written }, now, NO_JITTER)
+fn fail(
+    state: &mut InodeState,
+    cause: StoreError,
+    written: Option<StagedUpload>,
+    now: Instant,
+) -> bool {
+    state.handle_failed(
+        cause,
+        StoreProgress { tries: CommitTries::new(RequestId(1)), written },
+        now,
+        NO_JITTER,
+    )
 }
 
 #[test]
@@ -87,7 +97,10 @@ fn a_new_file_that_loses_its_name_with_its_bytes_takes_no_more() {
         state.handle_opened(true);
 
         state.handle_lost(cause, Instant::now());
-        assert_eq!((state.lifecycle.naming(), state.check_losses(1)), (Naming::Absent, Err(Errno::IO)));
+        assert_eq!(
+            (state.lifecycle.naming(), state.check_losses(1)),
+            (Naming::Absent, Err(Errno::IO))
+        );
     }
 }
 

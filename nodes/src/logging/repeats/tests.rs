@@ -36,7 +36,12 @@ async fn seconds(repeats: &Repeats, seconds: u32, mut line: impl FnMut()) -> Vec
     for _ in 0..seconds {
         line();
         advance(Duration::from_secs(1)).await;
-        reports.extend(repeats.due(Instant::now()).into_iter().map(|(level, report)| format!("{level} {report}")));
+        reports.extend(
+            repeats
+                .due(Instant::now())
+                .into_iter()
+                .map(|(level, report)| format!("{level} {report}")),
+        );
     }
     reports
 }
@@ -54,7 +59,8 @@ async fn a_lasting_condition_is_logged_once_and_then_every_ten_minutes_with_a_co
 
     let report = |count, node| {
         format!(
-            "WARN repeated {count} times in 10 min 0 s: dfs_nodes::logging::repeats::tests: no response node={node}"
+            "WARN repeated {count} times in 10 min 0 s: dfs_nodes::logging::repeats::tests: no \
+             response node={node}"
         )
     };
     assert_eq!(reports, [report(599, 1), report(599, 2), report(600, 1), report(600, 2)]);
@@ -67,7 +73,10 @@ async fn a_condition_that_ends_is_reported_and_logged_again_when_it_returns() {
 
     let reports = seconds(&repeats, 20, || {}).await;
     assert_eq!(reports.len(), 1, "{reports:?}");
-    assert!(reports[0].starts_with("WARN repeated 30 times in 30.0 s, then no more: "), "{reports:?}");
+    assert!(
+        reports[0].starts_with("WARN repeated 30 times in 30.0 s, then no more: "),
+        "{reports:?}"
+    );
     assert_eq!(log.take().len(), 1);
 
     unreachable(1);
@@ -105,7 +114,10 @@ async fn lines_that_always_differ_are_bounded() {
 
     reports.extend(seconds(&repeats, 700, || {}).await);
     assert_eq!(reports.len(), 1, "{reports:?}");
-    assert!(reports[0].starts_with("WARN repeated 549 times") && reports[0].ends_with(OTHER_LINES), "{reports:?}");
+    assert!(
+        reports[0].starts_with("WARN repeated 549 times") && reports[0].ends_with(OTHER_LINES),
+        "{reports:?}"
+    );
     assert!(repeats.0.lock().is_empty(), "ended conditions use no memory");
 }
 

@@ -22,7 +22,8 @@ struct UnreadableFile {
 impl Disk for UnreadableDisk {
     fn open(&self, path: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.disk.open(path, create)?;
-        let unreadable = if path.starts_with("segments/") { self.unreadable.clone() } else { Arc::default() };
+        let unreadable =
+            if path.starts_with("segments/") { self.unreadable.clone() } else { Arc::default() };
         Ok(Arc::new(UnreadableFile { file, unreadable }))
     }
 
@@ -94,10 +95,16 @@ async fn an_unreadable_copy_counts_as_damaged_if_the_disk_reads_others() {
     let mut cluster = TestCluster::new();
     let _metadata = cluster.metadata_node().await;
 
-    let role = RoleSettings::Storage { metadata: vec![cluster.metadata.into()], reserve: Some(Default::default()) };
+    let role = RoleSettings::Storage {
+        metadata: vec![cluster.metadata.into()],
+        reserve: Some(Default::default()),
+    };
     let settings = cluster.settings(role, 1);
     let unreadable: Arc<AtomicU64> = Arc::default();
-    let disk = UnreadableDisk { disk: DirectoryDisk::open(&settings.data).unwrap(), unreadable: unreadable.clone() };
+    let disk = UnreadableDisk {
+        disk: DirectoryDisk::open(&settings.data).unwrap(),
+        unreadable: unreadable.clone(),
+    };
     let storage = cluster.start_on(settings, Arc::new(disk)).await;
 
     let client = cluster.client();
@@ -113,11 +120,14 @@ async fn an_unreadable_copy_counts_as_damaged_if_the_disk_reads_others() {
     let info = client.commit(commit, &first, &reply).await;
     let page = client.holders(&info).await;
 
-    let copies = [0, 1, 2].map(|index| RecordedCopy { index: ChunkIndex(index), epoch: first.placement.epoch });
-    let request = CheckCopies { blob: first.placement.blob, copies: copies.to_vec(), token: page.tokens[0] };
+    let copies = [0, 1, 2]
+        .map(|index| RecordedCopy { index: ChunkIndex(index), epoch: first.placement.epoch });
+    let request =
+        CheckCopies { blob: first.placement.blob, copies: copies.to_vec(), token: page.tokens[0] };
     let check = async |request: &CheckCopies| -> Result<Vec<CopyState>, CallError> {
         let end = Instant::now() + PATIENCE;
-        let CheckedCopies { states } = client.peers.call(&to, ConnectionClass::Control, request, end).await?;
+        let CheckedCopies { states } =
+            client.peers.call(&to, ConnectionClass::Control, request, end).await?;
         Ok(states)
     };
 

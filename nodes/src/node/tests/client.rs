@@ -16,7 +16,11 @@ pub(super) fn key(id: u128) -> RequestKey {
 
 /// Returns a commit that creates a file of `size` uploaded bytes. The upload is not set yet.
 pub(super) fn new_file(path: FilePath, size: u64) -> Commit {
-    Commit::whole(CommitTarget::Path(path, FileAttributes::from(FileTime(1)).into()), Expect::Absent, size)
+    Commit::whole(
+        CommitTarget::Path(path, FileAttributes::from(FileTime(1)).into()),
+        Expect::Absent,
+        size,
+    )
 }
 
 /// The requests that complete an open upload of one chunk.
@@ -45,11 +49,18 @@ impl TestClient {
         loop {
             let page: Result<NodePage, _> = self.call(&ListNodes { after: None }).await;
 
-            // Ask each node too, because the leader counts a node as alive before the node has stored its key.
+            // Ask each node too, because the leader counts a node as alive before the node has
+            // stored its key.
             let mut ready_count = 0;
-            for node in page.iter().flat_map(|page| &page.storage).filter(|node| node.health == Health::Alive) {
-                let to = Destination { address: node.address.address, role: Role::Storage, node: None };
-                let description = self.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, end).await;
+            for node in page
+                .iter()
+                .flat_map(|page| &page.storage)
+                .filter(|node| node.health == Health::Alive)
+            {
+                let to =
+                    Destination { address: node.address.address, role: Role::Storage, node: None };
+                let description =
+                    self.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, end).await;
                 ready_count += usize::from(description.is_ok_and(|node| node.ready));
             }
             if ready_count == count {
@@ -80,10 +91,17 @@ impl TestClient {
         let placement = reply.first_group.unwrap();
         let index = ChunkIndex(0);
         let (primary, _) = placement.primary_and_replicas(index).unwrap();
-        let request = WriteChunk { placement, index, length: u32::try_from(length).unwrap(), patience_ms: 5_000 };
-        let to = Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
+        let request = WriteChunk {
+            placement,
+            index,
+            length: u32::try_from(length).unwrap(),
+            patience_ms: 5_000,
+        };
+        let to =
+            Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
 
-        let upload = FinishedUpload { blob: reply.blob, nonce, size: length as u64, reports: Vec::new() };
+        let upload =
+            FinishedUpload { blob: reply.blob, nonce, size: length as u64, reports: Vec::new() };
         TestUpload { commit: new_file(path, upload.size).with_upload(Some(upload)), request, to }
     }
 
@@ -105,16 +123,26 @@ impl TestClient {
         let epoch = request.placement.epoch;
         let reports = vec![GroupReport { group, epoch, chunks: vec![report] }];
         let upload = FinishedUpload { reports, ..commit.upload.take().unwrap() };
-        let commit = key(upload.blob.0.into()).of(commit.with_upload(Some(UploadedBytes::Open(upload))));
+        let commit =
+            key(upload.blob.0.into()).of(commit.with_upload(Some(UploadedBytes::Open(upload))));
 
         let reply = self.call(&commit).await.unwrap();
-        assert_eq!(self.call(&commit).await.unwrap(), reply, "a repeated commit has the same answer");
+        assert_eq!(
+            self.call(&commit).await.unwrap(),
+            reply,
+            "a repeated commit has the same answer"
+        );
         reply.file
     }
 
     /// Returns the storage nodes that hold the first chunk, according to the metadata.
     pub(super) async fn holders(&self, info: &FileInfo) -> GroupPage {
-        let request = LocateGroups { inode: info.inode, blob: info.blob.unwrap(), first: GroupIndex(0), limit: 10 };
+        let request = LocateGroups {
+            inode: info.inode,
+            blob: info.blob.unwrap(),
+            first: GroupIndex(0),
+            limit: 10,
+        };
         self.call(&request).await.unwrap()
     }
 

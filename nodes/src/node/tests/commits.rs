@@ -38,7 +38,11 @@ impl Disk for FillingDisk {
 
     fn space(&self) -> io::Result<DiskSpace> {
         let space = self.disk.space()?;
-        Ok(if self.is_full.load(Ordering::Relaxed) { DiskSpace { available_bytes: 0, ..space } } else { space })
+        Ok(if self.is_full.load(Ordering::Relaxed) {
+            DiskSpace { available_bytes: 0, ..space }
+        } else {
+            space
+        })
     }
 
     fn lock(&self) -> io::Result<DiskLock> {
@@ -55,7 +59,12 @@ async fn the_leader_replaces_the_time_of_a_client_whose_clock_is_far_ahead() {
     let ServingCluster { cluster, metadata, storage, client } = TestCluster::serving().await;
     let now = || FileTime::from(cluster.world.wall_clock.now());
     let changed = async |id, name, time| {
-        client.call(&RequestKey { time, ..key(id) }.of(empty_file(name))).await.unwrap().file.changed
+        client
+            .call(&RequestKey { time, ..key(id) }.of(empty_file(name)))
+            .await
+            .unwrap()
+            .file
+            .changed
     };
 
     let start = now();
@@ -71,8 +80,14 @@ async fn the_leader_replaces_the_time_of_a_client_whose_clock_is_far_ahead() {
 async fn a_nearly_full_metadata_disk_refuses_an_empty_file_but_not_the_retry_of_a_stored_one() {
     let mut cluster = TestCluster::new();
     let is_full: Arc<AtomicBool> = Arc::default();
-    let metadata = cluster.metadata_node_on(|disk| Arc::new(FillingDisk { disk, is_full: is_full.clone() })).await;
-    let storage = [cluster.storage_node(1).await, cluster.storage_node(2).await, cluster.storage_node(3).await];
+    let metadata = cluster
+        .metadata_node_on(|disk| Arc::new(FillingDisk { disk, is_full: is_full.clone() }))
+        .await;
+    let storage = [
+        cluster.storage_node(1).await,
+        cluster.storage_node(2).await,
+        cluster.storage_node(3).await,
+    ];
     let client = cluster.client();
     client.wait_for_storage(3).await;
 
@@ -91,10 +106,14 @@ async fn a_nearly_full_metadata_disk_refuses_an_empty_file_but_not_the_retry_of_
     }
 
     let problems = client.call(&dfs_core::wire::metadata::ClusterStatus {}).await.unwrap().problems;
-    assert_eq!(problems.first(), Some(&dfs_core::health::Problem::UploadsRefused(Refusal::MetadataFull)));
+    assert_eq!(
+        problems.first(),
+        Some(&dfs_core::health::Problem::UploadsRefused(Refusal::MetadataFull))
+    );
 
     assert_eq!(client.call(&first).await.unwrap(), first_reply);
-    let truncate: Commit = Commit::whole(CommitTarget::Inode(first_reply.file.inode), Expect::Any, 0);
+    let truncate: Commit =
+        Commit::whole(CommitTarget::Inode(first_reply.file.inode), Expect::Any, 0);
     client.call(&key(u128::MAX).of(truncate)).await.expect("this creates no inode");
     drop((storage, metadata));
 }

@@ -2,7 +2,9 @@
 
 use super::*;
 use dfs_client::{Client, ClientError, ClientSettings, FileChange, StageRequest, StagedUpload};
-use dfs_core::limit::{COMMIT_EXTENTS_MAX, COMMIT_RANGES_MAX, RANGE_BYTES, RANGE_EXTENTS_CROWDED, RANGE_EXTENTS_MAX};
+use dfs_core::limit::{
+    COMMIT_EXTENTS_MAX, COMMIT_RANGES_MAX, RANGE_BYTES, RANGE_EXTENTS_CROWDED, RANGE_EXTENTS_MAX,
+};
 use dfs_core::merge::uploaded_bytes;
 use dfs_core::range::FileSpan;
 use dfs_core::wire::metadata::{
@@ -80,7 +82,9 @@ async fn with_extents(client: &Client, name: &str, count: u64) -> FileInfo {
     let mut file = client.put(name, &b""[..]).await.unwrap();
     while file.size < count {
         let end = count.min(file.size + COMMIT_RANGES_MAX as u64);
-        let ranges = (file.size..end).map(|offset| EditedRange::uploaded((offset..offset + 1).into())).collect();
+        let ranges = (file.size..end)
+            .map(|offset| EditedRange::uploaded((offset..offset + 1).into()))
+            .collect();
         file = edit(client, &file, ranges, end).await;
     }
     file
@@ -91,8 +95,11 @@ async fn a_file_can_be_appended_to_for_ever() {
     let ServingCluster { cluster, metadata, storage, .. } = TestCluster::serving().await;
     let client = client(&cluster);
 
-    // Only one appender learns that a range is crowded. If the range is full, every appender has to merge it.
-    for (name, count, appends) in [("crowded", RANGE_EXTENTS_CROWDED - 10, 20), ("full", RANGE_EXTENTS_MAX, 2)] {
+    // Only one appender learns that a range is crowded. If the range is full, every appender has to
+    // merge it.
+    for (name, count, appends) in
+        [("crowded", RANGE_EXTENTS_CROWDED - 10, 20), ("full", RANGE_EXTENTS_MAX, 2)]
+    {
         with_extents(&client, name, count).await;
         let appenders = (0..appends).map(|number| {
             let client = &client;
@@ -120,7 +127,13 @@ async fn a_file_with_more_extents_than_a_commit_can_remove_is_truncated_in_parts
     let mut file = with_extents(&client, "log", COMMIT_RANGES_MAX as u64).await;
     for range in 1..=(COMMIT_EXTENTS_MAX / COMMIT_RANGES_MAX) as u64 {
         let span = FileSpan { offset: range * RANGE_BYTES, length: COMMIT_RANGES_MAX as u64 };
-        file = edit(&client, &file, vec![EditedRange { span, source: RangeSource::Base(0) }], span.end()).await;
+        file = edit(
+            &client,
+            &file,
+            vec![EditedRange { span, source: RangeSource::Base(0) }],
+            span.end(),
+        )
+        .await;
     }
 
     assert_eq!(edit(&client, &file, Vec::new(), 3).await.extents, 3);

@@ -3,7 +3,8 @@
 use super::*;
 use dfs_core::id::KeyId;
 use dfs_core::wire::metadata::{
-    BucketRefusal, EntryPage, ForwardRequest, ListBuckets, ListFiles, Right, ServeForwarded, ServeSigned, Signer,
+    BucketRefusal, EntryPage, ForwardRequest, ListBuckets, ListFiles, Right, ServeForwarded,
+    ServeSigned, Signer,
 };
 
 /// The role and name in the certificate of a request's sender.
@@ -15,12 +16,21 @@ struct Sender {
 
 impl TestCluster {
     /// Sends `request` to the leader as `sender`, and decodes the reply as a listing.
-    async fn list_as<R: Request>(&self, sender: Sender, request: &R) -> Result<EntryPage, CallError> {
-        let settings = EndpointSettings { listen: "127.0.0.1:0".parse().unwrap(), ..EndpointSettings::default() };
-        let endpoint = Endpoint::bind(&self.world, self.identity(sender.role, sender.name), settings).unwrap();
+    async fn list_as<R: Request>(
+        &self,
+        sender: Sender,
+        request: &R,
+    ) -> Result<EntryPage, CallError> {
+        let settings = EndpointSettings {
+            listen: "127.0.0.1:0".parse().unwrap(),
+            ..EndpointSettings::default()
+        };
+        let endpoint =
+            Endpoint::bind(&self.world, self.identity(sender.role, sender.name), settings).unwrap();
 
         let to = Destination { address: self.metadata, role: Role::Metadata, node: None };
-        let mut exchange = endpoint.peers().open(&to, ConnectionClass::Bulk, request, deadline()).await.unwrap();
+        let mut exchange =
+            endpoint.peers().open(&to, ConnectionClass::Bulk, request, deadline()).await.unwrap();
         exchange.receive_message().await
     }
 }
@@ -45,11 +55,15 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     let list = ListFiles { prefix: "".into(), after: None, limit: 1 };
 
     let listing = cluster.list_as(follower, &for_client(&list)).await;
-    let denial = Refusal::AccessDenied { user: "alice".into(), right: Right::List, name: "".into() };
+    let denial =
+        Refusal::AccessDenied { user: "alice".into(), right: Right::List, name: "".into() };
     assert_eq!(listing, Err(CallError::Refused(denial)), "the rights of the client apply");
 
     let listing = cluster
-        .list_as(follower, &ServeForwarded { role: Role::Admin, key: KeyId([8; 16]), ..for_client(&list) })
+        .list_as(
+            follower,
+            &ServeForwarded { role: Role::Admin, key: KeyId([8; 16]), ..for_client(&list) },
+        )
         .await;
     assert!(listing.unwrap().entries.is_empty());
 
@@ -65,7 +79,10 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
     assert_eq!(nested_forward, Err(CallError::Refused(Refusal::Malformed)));
 
     let as_node = cluster
-        .list_as(follower, &ServeForwarded { role: Role::Metadata, client: "3".into(), ..for_client(&list) })
+        .list_as(
+            follower,
+            &ServeForwarded { role: Role::Metadata, client: "3".into(), ..for_client(&list) },
+        )
         .await;
     assert_eq!(as_node, Err(CallError::Refused(Refusal::Malformed)));
 
@@ -74,12 +91,22 @@ async fn only_a_metadata_node_can_forward_and_only_what_the_client_may_send_itse
         let signed = ServeSigned { signer: Signer::Key("unknown".parse().unwrap(), 1), request };
         ServeForwarded { role: Role::Gateway, key: KeyId([9; 16]), ..for_client(&signed) }
     };
-    assert_eq!(cluster.list_as(follower, &for_gateway(ForwardRequest::new(&list))).await, not_permitted);
+    assert_eq!(
+        cluster.list_as(follower, &for_gateway(ForwardRequest::new(&list))).await,
+        not_permitted
+    );
     let buckets = for_gateway(ForwardRequest::new(&ListBuckets { after: None }));
-    assert_eq!(cluster.list_as(follower, &buckets).await, Err(Refusal::from(BucketRefusal::NoSuchAccessKey).into()));
-    assert_eq!(cluster.list_as(follower, &ServeForwarded { role: Role::Admin, ..buckets }).await, not_permitted);
+    assert_eq!(
+        cluster.list_as(follower, &buckets).await,
+        Err(Refusal::from(BucketRefusal::NoSuchAccessKey).into())
+    );
+    assert_eq!(
+        cluster.list_as(follower, &ServeForwarded { role: Role::Admin, ..buckets }).await,
+        not_permitted
+    );
 
-    // The leader redirects to itself instead of forwarding, because the client can evidently reach it.
+    // The leader redirects to itself instead of forwarding, because the client can evidently reach
+    // it.
     let redirect = cluster.list_as(client, &ForwardRequest::new(&list)).await;
     let Err(CallError::Refused(Refusal::NotLeader { leader: Some(leader) })) = redirect else {
         panic!("{redirect:?}");

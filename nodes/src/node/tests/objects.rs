@@ -20,7 +20,13 @@ struct Tenant {
 const DIGESTS: Digests = Digests { etag: Etag { digest: [7; 16], parts: None }, checksum: None };
 
 fn connect(cluster: &TestCluster, role: Role, name: &str) -> Client {
-    Client::new(&cluster.world, cluster.identity(role, name), [cluster.metadata], ClientSettings::default()).unwrap()
+    Client::new(
+        &cluster.world,
+        cluster.identity(role, name),
+        [cluster.metadata],
+        ClientSettings::default(),
+    )
+    .unwrap()
 }
 
 async fn create_bucket(client: &Client, name: &str) -> InodeId {
@@ -31,7 +37,12 @@ async fn create_bucket(client: &Client, name: &str) -> InodeId {
 }
 
 fn new_object(key: &ObjectKey, digests: Option<Digests>) -> CommitTarget {
-    let object = NewObject { key: key.clone(), condition: Default::default(), digests, properties: Default::default() };
+    let object = NewObject {
+        key: key.clone(),
+        condition: Default::default(),
+        digests,
+        properties: Default::default(),
+    };
     CommitTarget::Object(Box::new(object))
 }
 
@@ -68,13 +79,24 @@ impl Tenant {
     }
 
     async fn open(&self, key: &ObjectKey) -> Result<OpenedObject, ClientError> {
-        let request = OpenObject { key: key.clone(), version: None, parts: PartRange::default(), locates: true };
+        let request = OpenObject {
+            key: key.clone(),
+            version: None,
+            parts: PartRange::default(),
+            locates: true,
+        };
         self.signed.objects().open(&request).await
     }
 
     async fn get(&self, key: &ObjectKey, span: FileSpan) -> Vec<u8> {
         let object = self.open(key).await.unwrap();
-        self.signed.objects().read(&object, span, &DownloadRequest::default()).unwrap().read_all().await.unwrap()
+        self.signed
+            .objects()
+            .read(&object, span, &DownloadRequest::default())
+            .unwrap()
+            .read_all()
+            .await
+            .unwrap()
     }
 
     /// Returns the number of open uploads, up to nine.
@@ -95,7 +117,8 @@ async fn until(description: &str, is_true: impl AsyncFn() -> bool) {
 
 #[tokio::test]
 async fn objects_are_stored_read_and_copied_also_to_other_buckets() {
-    let ServingCluster { cluster, metadata: _metadata, storage: _storage, .. } = TestCluster::serving().await;
+    let ServingCluster { cluster, metadata: _metadata, storage: _storage, .. } =
+        TestCluster::serving().await;
     let tenant = Tenant::new(&cluster).await;
     let all = FileSpan::from(0..u64::MAX);
     let key = tenant.object("a/b");
@@ -109,7 +132,8 @@ async fn objects_are_stored_read_and_copied_also_to_other_buckets() {
         assert!(tenant.get(&key, all).await == content(size));
 
         let source = tenant.open(&key).await.unwrap();
-        let shared_copy = objects.copy_shared(&source, None, new_object(&in_other_bucket, None)).await.unwrap();
+        let shared_copy =
+            objects.copy_shared(&source, None, new_object(&in_other_bucket, None)).await.unwrap();
         assert_eq!(shared_copy.expect("whole blobs are shared").digests, DIGESTS);
         assert!(tenant.get(&in_other_bucket, all).await == content(size));
     }
@@ -121,16 +145,21 @@ async fn objects_are_stored_read_and_copied_also_to_other_buckets() {
 
     // A part of a blob can be shared only within its bucket.
     for (to, is_shared) in [(&in_same_bucket, true), (&in_other_bucket, false)] {
-        let shared_copy = objects.copy_shared(&source, Some(span), new_object(to, None)).await.unwrap();
+        let shared_copy =
+            objects.copy_shared(&source, Some(span), new_object(to, None)).await.unwrap();
         assert_eq!(shared_copy.is_some(), is_shared);
-        assert_ne!(objects.copy(&source, Some(span), new_object(to, None)).await.unwrap().digests, DIGESTS);
+        assert_ne!(
+            objects.copy(&source, Some(span), new_object(to, None)).await.unwrap().digests,
+            DIGESTS
+        );
         assert!(tenant.get(to, all).await == expected);
     }
 }
 
 #[tokio::test]
 async fn a_put_that_is_rejected_or_dropped_stores_nothing_and_leaves_no_upload() {
-    let ServingCluster { cluster, metadata: _metadata, storage: _storage, .. } = TestCluster::serving().await;
+    let ServingCluster { cluster, metadata: _metadata, storage: _storage, .. } =
+        TestCluster::serving().await;
     let tenant = Tenant::new(&cluster).await;
     let key = tenant.object("a");
     let objects = tenant.signed.objects();
@@ -170,7 +199,9 @@ async fn listings_and_deletions_span_several_requests() {
     let directory = vec!["d".repeat(250); 16].join("/");
     let names: Vec<_> = (0..100).map(|number| format!("{directory}/{number:03}")).collect();
     let keys: Vec<_> = names.iter().map(|name| tenant.object(name)).collect();
-    futures_util::future::try_join_all(keys.iter().map(|key| tenant.put(key, Bytes::new()))).await.unwrap();
+    futures_util::future::try_join_all(keys.iter().map(|key| tenant.put(key, Bytes::new())))
+        .await
+        .unwrap();
 
     let selection = KeySelection {
         bucket: tenant.bucket,
@@ -180,10 +211,18 @@ async fn listings_and_deletions_span_several_requests() {
         limit: 90,
     };
     let objects = tenant.signed.objects();
-    for page in [objects.list(selection.clone()).await, objects.list_versions(selection.clone(), None).await] {
+    for page in [
+        objects.list(selection.clone()).await,
+        objects.list_versions(selection.clone(), None).await,
+    ] {
         let KeyPage { items, more, .. } = page.unwrap();
         assert_eq!((items.len(), more), (90, true));
-        assert!(items.iter().zip(&names).all(|(item, name)| matches!(item, KeyItem::One(one) if one.key == *name)));
+        assert!(
+            items
+                .iter()
+                .zip(&names)
+                .all(|(item, name)| matches!(item, KeyItem::One(one) if one.key == *name))
+        );
     }
 
     let deletion = |key| DeleteObject { key, version: None, condition: ObjectCondition::default() };
@@ -198,14 +237,21 @@ async fn a_refused_request_without_a_key_writes_no_log_entry() {
     let _metadata = cluster.metadata_node().await;
     let tenant = Tenant::new(&cluster).await;
     let anonymous = tenant.gateway.signed_by(Signer::Anonymous);
-    let request = CreateMultipart { key: tenant.object("a"), properties: ObjectProperties::default(), checksum: None };
+    let request = CreateMultipart {
+        key: tenant.object("a"),
+        properties: ObjectProperties::default(),
+        checksum: None,
+    };
 
     let applied = async || tenant.admin.admin().who_leads().await.unwrap().applied;
     let initial_index = applied().await;
     for _ in 0..100 {
         anonymous.objects().create_multipart(&request).await.unwrap_err();
     }
-    assert!(applied().await < initial_index + 50, "the leader writes only a few entries of its own");
+    assert!(
+        applied().await < initial_index + 50,
+        "the leader writes only a few entries of its own"
+    );
 
     let acl = BucketAcl::from([(Principal::Group(ANONYMOUS.to_owned()), Right::Write.into())]);
     tenant.signed.buckets().change(tenant.bucket, BucketChange::Acl(acl)).await.unwrap();
@@ -226,14 +272,24 @@ async fn the_leader_deletes_the_objects_that_a_lifecycle_rule_selects() {
     let filter = ObjectFilter { prefix: "old/".to_owned(), ..ObjectFilter::default() };
     let expiry = Some(ObjectExpiry::Date(dfs_core::time::WallTime(0)));
     let rule = LifecycleRule { is_enabled: true, filter, expiry, ..LifecycleRule::default() };
-    tenant.signed.buckets().change(tenant.bucket, BucketChange::Lifecycle(vec![rule])).await.unwrap();
+    tenant
+        .signed
+        .buckets()
+        .change(tenant.bucket, BucketChange::Lifecycle(vec![rule]))
+        .await
+        .unwrap();
 
-    // Restart the node: its first lifecycle pass begins after half a minute, but the second only much later.
+    // Restart the node: its first lifecycle pass begins after half a minute, but the second only
+    // much later.
     metadata.stop().await;
-    let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
-    let _metadata = cluster.start(NodeSettings { listen: cluster.metadata, ..cluster.settings(role, 1) }).await;
-    until("the object expires", async || matches!(tenant.open(&expired_key).await, Err(ClientError::NotFound { .. })))
-        .await;
+    let role =
+        RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
+    let _metadata =
+        cluster.start(NodeSettings { listen: cluster.metadata, ..cluster.settings(role, 1) }).await;
+    until("the object expires", async || {
+        matches!(tenant.open(&expired_key).await, Err(ClientError::NotFound { .. }))
+    })
+    .await;
     tenant.open(&kept_key).await.unwrap();
 }
 
@@ -256,14 +312,19 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
 
     let id = "imported-key".parse().unwrap();
     let foreign_secret = "the-secret-of-another-system".parse().unwrap();
-    let keys =
-        [tenant.key.clone(), tenant.admin.access_keys().import(id, foreign_secret, Some("alice")).await.unwrap()];
+    let keys = [
+        tenant.key.clone(),
+        tenant.admin.access_keys().import(id, foreign_secret, Some("alice")).await.unwrap(),
+    ];
     assert_eq!(keys[1].secret.reveal(), "the-secret-of-another-system");
     let secret = tenant.admin.access_keys().export_secret().await.unwrap();
 
     let check = |backup: &[u8]| {
         let has = |text: &[u8]| backup.windows(text.len()).any(|window| window == text);
-        assert!(keys.iter().all(|key| has(key.info.id.as_str().as_bytes())), "the backup is not compressed");
+        assert!(
+            keys.iter().all(|key| has(key.info.id.as_str().as_bytes())),
+            "the backup is not compressed"
+        );
         assert!(!has(&secret.0) && !keys.iter().any(|key| has(key.secret.reveal().as_bytes())));
     };
 
@@ -274,7 +335,8 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
     metadata.stop().await;
 
     // Restore the backup into an empty directory.
-    let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
+    let role =
+        RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
     let data = cluster.directory.path().join("recovered");
     let settings = NodeSettings { data, listen: cluster.metadata, ..cluster.settings(role, 1) };
     let environment = Environment {
@@ -288,7 +350,8 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
 
     let admin = connect(&cluster, Role::Admin, "root");
     let gateway = connect(&cluster, Role::Gateway, "1");
-    let recovery_admin = dfs_core::model::RecoveryAdmin { key: admin.key_id(), name: "root".to_owned(), host: None };
+    let recovery_admin =
+        dfs_core::model::RecoveryAdmin { key: admin.key_id(), name: "root".to_owned(), host: None };
     crate::recover(
         &settings,
         environment,
@@ -313,11 +376,17 @@ async fn a_backup_has_no_secret_and_keys_work_again_once_the_secret_is_imported(
     }
 
     let wrong_import = admin.access_keys().import_secret(KeySecret([1; 32])).await;
-    assert!(matches!(wrong_import, Err(ClientError::Refused(Refusal::NotFound))), "{wrong_import:?}");
+    assert!(
+        matches!(wrong_import, Err(ClientError::Refused(Refusal::NotFound))),
+        "{wrong_import:?}"
+    );
     admin.access_keys().import_secret(secret).await.unwrap();
     for key in &keys {
         assert_eq!(gateway.access_keys().fetch(&key.info.id).await.unwrap(), *key);
-        assert_eq!(gateway.signed_by(key.info.signer()).buckets().list().await.unwrap()[0].directory, tenant.bucket);
+        assert_eq!(
+            gateway.signed_by(key.info.signer()).buckets().list().await.unwrap()[0].directory,
+            tenant.bucket
+        );
     }
 
     check(&backup(&admin).await);
@@ -338,9 +407,16 @@ async fn events_name_the_user_of_an_access_key() {
 
     let texts = async || {
         let events = tenant.admin.admin().events(0).await.unwrap();
-        Vec::from_iter(events.iter().map(|(number, event)| dfs_client::report::EventReport::new(*number, event).text))
+        Vec::from_iter(
+            events
+                .iter()
+                .map(|(number, event)| dfs_client::report::EventReport::new(*number, event).text),
+        )
     };
-    until("the events are written", async || texts().await.iter().any(|text| text.contains("revoked"))).await;
+    until("the events are written", async || {
+        texts().await.iter().any(|text| text.contains("revoked"))
+    })
+    .await;
 
     let texts = texts().await.join("\n");
     let id = &tenant.key.info.id;

@@ -26,7 +26,10 @@ impl TestGateway {
     async fn start(uses_https: bool) -> TestGateway {
         let cluster = TestCluster::new();
         let day = Duration::from_secs(86_400);
-        let credentials = cluster.authority.issue(Role::Gateway, "1", day, cluster.world.wall_clock.now()).unwrap();
+        let credentials = cluster
+            .authority
+            .issue(Role::Gateway, "1", day, cluster.world.wall_clock.now())
+            .unwrap();
 
         let write = |name: &str, pem: &str| {
             let path = cluster.directory.path().join(name);
@@ -43,7 +46,8 @@ impl TestGateway {
             // No other test uses this address, so none can take the port while the server restarts.
             listen: SocketAddr::from(([127, 72, 0, 1], 0)),
             ca: write("ca.pem", cluster.authority.certificate_pem()),
-            tls: uses_https.then(|| TlsFiles { certificate: certificate.clone(), key: key.clone() }),
+            tls: uses_https
+                .then(|| TlsFiles { certificate: certificate.clone(), key: key.clone() }),
             certificate,
             key,
             metadata: vec!["localhost:9".parse().unwrap(), "127.0.0.1:9".parse().unwrap()],
@@ -73,7 +77,11 @@ impl TestGateway {
 /// Sends an HTTP request such as `GET /metrics`, and returns the raw response.
 async fn request(address: SocketAddr, line: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(format!("{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes()).await?;
+    stream
+        .write_all(
+            format!("{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes(),
+        )
+        .await?;
 
     let mut response = String::new();
     stream.read_to_string(&mut response).await?;
@@ -97,7 +105,8 @@ async fn a_gateway_serves_again_after_a_panic_of_its_server_or_its_client() {
 
         gateway.inject_panic(task);
         if task == TaskName::NameLookup {
-            // Send a request, so that the gateway looks up a metadata node's name. The restart then closes this connection.
+            // Send a request, so that the gateway looks up a metadata node's name. The restart then
+            // closes this connection.
             let _ = timeout(PATIENCE, request(gateway.node.address(), "GET /bucket/key")).await;
         }
 

@@ -31,7 +31,8 @@ impl Disk for FailingDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let earlier_renames = self.renames.fetch_add(1, Ordering::Relaxed);
-        if earlier_renames >= CREATION_RENAMES && earlier_renames - CREATION_RENAMES < self.failures {
+        if earlier_renames >= CREATION_RENAMES && earlier_renames - CREATION_RENAMES < self.failures
+        {
             return Err(io::Error::other("renames fail on purpose"));
         }
         self.directory.rename(from, to)
@@ -65,7 +66,10 @@ impl Disk for FailingDisk {
 impl TestCluster {
     /// Starts a storage node that fails `failures` times to save the id of its cluster.
     async fn failing_node(&self, failures: u32) -> Node {
-        let role = RoleSettings::Storage { metadata: vec![self.metadata.into()], reserve: Some(Default::default()) };
+        let role = RoleSettings::Storage {
+            metadata: vec![self.metadata.into()],
+            reserve: Some(Default::default()),
+        };
         let settings = self.settings(role, 1);
         let disk = FailingDisk::open(&settings.data, failures);
         self.start_on(settings, disk).await
@@ -83,7 +87,8 @@ async fn failed_actors_are_restarted_and_reported_with_their_reason() {
     let to = Destination { address: storage.address(), role: Role::Storage, node: None };
     let ready = async {
         loop {
-            let call = client.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline());
+            let call =
+                client.peers.call(&to, ConnectionClass::Control, &DescribeNode {}, deadline());
             match call.await.unwrap() {
                 description if description.ready => return description,
                 _ => tokio::time::sleep(Duration::from_millis(20)).await,
@@ -92,13 +97,17 @@ async fn failed_actors_are_restarted_and_reported_with_their_reason() {
     };
     let description = tokio::time::timeout(PATIENCE, ready).await.expect("it becomes ready");
 
-    let failed_actors: Vec<&ActorInfo> = description.actors.iter().filter(|actor| actor.restarts > 0).collect();
+    let failed_actors: Vec<&ActorInfo> =
+        description.actors.iter().filter(|actor| actor.restarts > 0).collect();
     assert!(description.actor_restarts == 2, "{description:?}");
     assert_eq!(
         (failed_actors.len(), failed_actors[0].name.as_str(), failed_actors[0].restarts),
         (1, "HeartbeatActor", 2)
     );
-    assert!(failed_actors[0].running && failed_actors[0].last_failure.is_some(), "{failed_actors:?}");
+    assert!(
+        failed_actors[0].running && failed_actors[0].last_failure.is_some(),
+        "{failed_actors:?}"
+    );
 
     storage.stop().await;
     metadata.stop().await;
@@ -110,7 +119,8 @@ async fn an_actor_that_keeps_failing_ends_its_node_with_the_reason() {
     let metadata = cluster.metadata_node().await;
     let storage = cluster.failing_node(u32::MAX).await;
 
-    let reason = tokio::time::timeout(PATIENCE, storage.ended()).await.expect("it ends").to_string();
+    let reason =
+        tokio::time::timeout(PATIENCE, storage.ended()).await.expect("it ends").to_string();
     assert!(reason.contains("HeartbeatActor failed 6 times within 60s"), "{reason}");
 
     storage.stop().await;

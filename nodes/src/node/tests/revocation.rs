@@ -3,10 +3,12 @@
 use super::*;
 use dfs_core::id::{KeyId, StoreId};
 use dfs_core::wire::NodeAddress;
-use dfs_core::wire::membership::{CheckInventory, FetchRevocations, ReturnRevocations, SignedRevocations};
+use dfs_core::wire::membership::{
+    CheckInventory, FetchRevocations, ReturnRevocations, SignedRevocations,
+};
 use dfs_core::wire::metadata::{
-    AddMetadataNode, ChangeSettings, DescribeNode, ForwardRequest, ListRevocations, NodeMode, ReadBackup,
-    RemoveMetadataNode, RevokeKey, Revoked, ServeForwarded, SetNodeMode, ShowTime,
+    AddMetadataNode, ChangeSettings, DescribeNode, ForwardRequest, ListRevocations, NodeMode,
+    ReadBackup, RemoveMetadataNode, RevokeKey, Revoked, ServeForwarded, SetNodeMode, ShowTime,
 };
 use dfs_engine::raft::RecoverySource;
 use dfs_transport::leader::{MetadataLeader, Patience};
@@ -20,17 +22,29 @@ struct Sender {
 
 impl Sender {
     fn new(cluster: &TestCluster, role: Role, name: &str) -> Sender {
-        let settings = EndpointSettings { listen: "127.0.0.1:0".parse().unwrap(), ..EndpointSettings::default() };
-        Sender { endpoint: Endpoint::bind(&cluster.world, cluster.identity(role, name), settings).unwrap() }
+        let settings = EndpointSettings {
+            listen: "127.0.0.1:0".parse().unwrap(),
+            ..EndpointSettings::default()
+        };
+        Sender {
+            endpoint: Endpoint::bind(&cluster.world, cluster.identity(role, name), settings)
+                .unwrap(),
+        }
     }
 
     /// Sends a request to one node, and retries until the node gives a definite answer.
-    async fn call<R: Request>(&self, role: Role, to: &Node, request: &R) -> Result<R::Reply, CallError> {
+    async fn call<R: Request>(
+        &self,
+        role: Role,
+        to: &Node,
+        request: &R,
+    ) -> Result<R::Reply, CallError> {
         let to = Destination { address: to.address(), role, node: None };
         let deadline = Instant::now() + PATIENCE;
 
         loop {
-            match self.endpoint.peers().call(&to, ConnectionClass::Control, request, deadline).await {
+            match self.endpoint.peers().call(&to, ConnectionClass::Control, request, deadline).await
+            {
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
                     sleep(Duration::from_millis(20)).await
                 }
@@ -42,13 +56,19 @@ impl Sender {
     /// Sends a request to the leader among `nodes`.
     async fn ask<R: Request>(&self, nodes: &[&Node], request: &R) -> Result<R::Reply, CallError> {
         let seeds = nodes.iter().map(|node| node.address().into()).collect();
-        MetadataLeader::new(self.endpoint.clone(), seeds, Patience::only(PATIENCE)).call(request, |_| PATIENCE).await
+        MetadataLeader::new(self.endpoint.clone(), seeds, Patience::only(PATIENCE))
+            .call(request, |_| PATIENCE)
+            .await
     }
 
     /// Waits until a node refuses this peer with `fault`, or accepts it if `fault` is `None`.
     async fn wait_for(&self, role: Role, to: &Node, fault: Option<CertificateFault>) {
-        let expected = fault.map(|fault| CallError::Unreachable(UnreachableReason::OwnCertificate(fault)));
-        until("the node has decided", async || self.call(role, to, &DescribeNode {}).await.err() == expected).await;
+        let expected =
+            fault.map(|fault| CallError::Unreachable(UnreachableReason::OwnCertificate(fault)));
+        until("the node has decided", async || {
+            self.call(role, to, &DescribeNode {}).await.err() == expected
+        })
+        .await;
     }
 }
 
@@ -66,7 +86,8 @@ fn refused<T>(refusal: Refusal) -> Result<T, CallError> {
 }
 
 fn metadata_settings(cluster: &TestCluster, node: u64, listen: SocketAddr) -> NodeSettings {
-    let role = RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
+    let role =
+        RoleSettings::Metadata { metadata: Vec::new(), snapshot_entries: SNAPSHOT_ENTRIES_DEFAULT };
     NodeSettings { listen, ..cluster.settings(role, node) }
 }
 
@@ -76,7 +97,8 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
     let mut cluster = TestCluster::new();
     let metadata = cluster.metadata_node().await;
     let storage = cluster.storage_node(1).await;
-    let [admin, thief, laptop] = ["root", "alice", "alice"].map(|name| Sender::new(&cluster, Role::Admin, name));
+    let [admin, thief, laptop] =
+        ["root", "alice", "alice"].map(|name| Sender::new(&cluster, Role::Admin, name));
     let stolen_key = thief.endpoint.key_id();
     let revoked = Some(CertificateFault::Revoked);
     cluster.client().wait_for_storage(1).await;
@@ -137,7 +159,10 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
     // Recover from the old backup. The storage node then returns the revocation to the new leader.
     std::fs::write(data("old.backup"), backup).unwrap();
     let source: RecoverySource = crate::recovery::find_backup(&data("old.backup")).unwrap();
-    let settings = NodeSettings { data: data("recovered"), ..metadata_settings(&cluster, 1, cluster.metadata) };
+    let settings = NodeSettings {
+        data: data("recovered"),
+        ..metadata_settings(&cluster, 1, cluster.metadata)
+    };
     let environment = Environment {
         build: Default::default(),
         world: World::production("recovery"),
@@ -146,11 +171,17 @@ async fn a_revoked_key_is_refused_everywhere_also_after_a_restart_and_a_recovery
         stores: Arc::new(FjallStores::new(&settings.data.join("stores"))),
         machine: None,
     };
-    crate::recovery::recover(&settings, environment, source, BTreeSet::new(), None, None).await.unwrap().unwrap();
+    crate::recovery::recover(&settings, environment, source, BTreeSet::new(), None, None)
+        .await
+        .unwrap()
+        .unwrap();
 
     let metadata = cluster.start(settings).await;
     thief.wait_for(Role::Metadata, &metadata, revoked).await;
-    assert_eq!(admin.ask(&[&metadata], &ListRevocations { first: 0 }).await, Ok(vec![Revoked::Key(stolen_key)]));
+    assert_eq!(
+        admin.ask(&[&metadata], &ListRevocations { first: 0 }).await,
+        Ok(vec![Revoked::Key(stolen_key)])
+    );
 
     storage.stop().await;
     metadata.stop().await;
@@ -164,13 +195,16 @@ async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() 
     client.wait_for_storage(4).await;
     let admin = Sender::new(&cluster, Role::Admin, "root");
     let leader = [&metadata];
-    let senders = [(Role::Storage, "1"), (Role::Storage, "4"), (Role::Storage, "9"), (Role::Client, "alice")];
+    let senders =
+        [(Role::Storage, "1"), (Role::Storage, "4"), (Role::Storage, "9"), (Role::Client, "alice")];
     let [first, others @ ..] = senders.map(|(role, name)| Sender::new(&cluster, role, name));
 
-    let backup = async |sender: &Sender| sender.ask(&leader, &ReadBackup { position: None }).await.map(drop);
+    let backup =
+        async |sender: &Sender| sender.ask(&leader, &ReadBackup { position: None }).await.map(drop);
     until("node 1 is chosen", async || backup(&first).await.is_ok()).await;
     for other in &others {
-        until("others are not", async || backup(other).await == refused(Refusal::NotPermitted)).await;
+        until("others are not", async || backup(other).await == refused(Refusal::NotPermitted))
+            .await;
     }
 
     let set_mode = |id, mode| key(id).of(SetNodeMode { node: NodeId(1), mode });
@@ -193,7 +227,8 @@ async fn only_chosen_storage_nodes_get_backups_and_a_removed_one_gets_nothing() 
 
     // The removed node exits with advice on how to activate it.
     let removed_node = storage.remove(0);
-    let reason = tokio::time::timeout(PATIENCE, removed_node.ended()).await.expect("it ends").to_string();
+    let reason =
+        tokio::time::timeout(PATIENCE, removed_node.ended()).await.expect("it ends").to_string();
     assert!(reason.contains("nodes activate"), "{reason}");
     removed_node.stop().await;
 
@@ -219,9 +254,13 @@ async fn a_removed_metadata_node_is_barred_until_it_is_added_again_even_at_a_nod
     }
 
     let members: BTreeMap<_, _> = (1..).map(NodeId).zip(nodes.iter().map(Node::address)).collect();
-    let new_cluster = InitialiseCluster { members: members.clone(), settings: ClusterSettings::default() };
+    let new_cluster =
+        InitialiseCluster { members: members.clone(), settings: ClusterSettings::default() };
     until("the cluster exists", async || {
-        matches!(nodes[0].initialise(new_cluster.clone()).await, Ok(_) | Err(InitialiseError::AlreadyInitialised))
+        matches!(
+            nodes[0].initialise(new_cluster.clone()).await,
+            Ok(_) | Err(InitialiseError::AlreadyInitialised)
+        )
     })
     .await;
 
@@ -236,16 +275,19 @@ async fn a_removed_metadata_node_is_barred_until_it_is_added_again_even_at_a_nod
         removed.wait_for(Role::Metadata, node, Some(CertificateFault::Removed)).await;
     }
 
-    let change = key(2).of(ChangeSettings { changes: vec!["heartbeat_interval_ms=2s".parse().unwrap()] });
+    let change =
+        key(2).of(ChangeSettings { changes: vec!["heartbeat_interval_ms=2s".parse().unwrap()] });
     until("it cannot change settings", async || {
         let outcome = removed.ask(&[&first, &second, &third], &change).await;
-        outcome.expect_err("a refusal") == UnreachableReason::OwnCertificate(CertificateFault::Removed).into()
+        outcome.expect_err("a refusal")
+            == UnreachableReason::OwnCertificate(CertificateFault::Removed).into()
     })
     .await;
 
     // Add the fourth node again while the third is offline.
     third.stop().await;
-    let add = key(3).of(AddMetadataNode { node: NodeAddress { node: NodeId(4), address: fourth.address() } });
+    let add = key(3)
+        .of(AddMetadataNode { node: NodeAddress { node: NodeId(4), address: fourth.address() } });
     until("it is added", async || admin.ask(&[&first, &second], &add).await.is_ok()).await;
     until("it has a vote", async || {
         let nodes = admin.ask(&[&first, &second], &ListNodes { after: None }).await;
@@ -254,12 +296,14 @@ async fn a_removed_metadata_node_is_barred_until_it_is_added_again_even_at_a_nod
     .await;
     removed.ask(&[&first, &second], &change).await.unwrap();
 
-    // Restart only two of the four nodes, which cannot elect a leader. The third node must learn directly from the second that the fourth is a member again.
+    // Restart only two of the four nodes, which cannot elect a leader. The third node must learn
+    // directly from the second that the fourth is a member again.
     for node in [fourth, first, second] {
         node.stop().await;
     }
 
-    let start = async |node| cluster.start(metadata_settings(&cluster, node, members[&NodeId(node)])).await;
+    let start =
+        async |node| cluster.start(metadata_settings(&cluster, node, members[&NodeId(node)])).await;
     let third = start(3).await;
     removed.wait_for(Role::Metadata, &third, Some(CertificateFault::Removed)).await;
 

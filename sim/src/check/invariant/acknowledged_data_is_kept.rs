@@ -1,13 +1,14 @@
 //! Acknowledged data is not lost.
 //!
-//! The fault model (`docs/GUARANTEES.md`) allows any crashes, power cuts, pauses and partitions. It also allows the
-//! permanent loss of W − 1 of the stores that hold a chunk, where W is the write quorum. So each chunk of an
-//! acknowledged file must have at least W intact replicas on all durable disks together, minus one for each store on
-//! which the simulator destroyed the replica. Replicas that the metadata does not list count too, because they can be found.
-//! The metadata must list the chunk and its checksum.
+//! The fault model (`docs/GUARANTEES.md`) allows any crashes, power cuts, pauses and partitions. It
+//! also allows the permanent loss of W − 1 of the stores that hold a chunk, where W is the write
+//! quorum. So each chunk of an acknowledged file must have at least W intact replicas on all
+//! durable disks together, minus one for each store on which the simulator destroyed the replica.
+//! Replicas that the metadata does not list count too, because they can be found. The metadata must
+//! list the chunk and its checksum.
 //!
-//! During an election, the newest metadata state may not contain the latest acknowledged files yet. Then only the
-//! chunks that it contains are checked.
+//! During an election, the newest metadata state may not contain the latest acknowledged files yet.
+//! Then only the chunks that it contains are checked.
 
 use super::{Evidence, Invariant};
 use crate::check::oracle::AcknowledgedFile;
@@ -20,7 +21,11 @@ use dfs_engine::chunk_store::inspect::RecordKey;
 pub(super) struct AcknowledgedDataIsKept;
 
 /// Checks each chunk of an acknowledged file. Returns the number of chunks.
-fn check_file(evidence: &Evidence<'_>, state: &NewestState, file: &AcknowledgedFile) -> Result<u64, String> {
+fn check_file(
+    evidence: &Evidence<'_>,
+    state: &NewestState,
+    file: &AcknowledgedFile,
+) -> Result<u64, String> {
     let mut facts = 0;
     for index in (0..file.chunks).map(ChunkIndex) {
         match file.blob.and_then(|blob| state.chunk(blob, index)) {
@@ -28,7 +33,10 @@ fn check_file(evidence: &Evidence<'_>, state: &NewestState, file: &AcknowledgedF
             Some(chunk) if state.is_coded(chunk.chunk) => {}
             Some(chunk) => check_chunk(evidence, chunk, file.write_quorum)?,
             None if state.is_complete => {
-                return Err(format!("metadata does not know chunk {index} of {} at {}", file.name, state.applied));
+                return Err(format!(
+                    "metadata does not know chunk {index} of {} at {}",
+                    file.name, state.applied
+                ));
             }
             None => continue,
         }
@@ -39,7 +47,11 @@ fn check_file(evidence: &Evidence<'_>, state: &NewestState, file: &AcknowledgedF
 }
 
 /// Checks that a chunk has a write quorum of intact replicas, minus the destroyed ones.
-fn check_chunk(evidence: &Evidence<'_>, chunk_info: &KnownChunk, write_quorum: u8) -> Result<(), String> {
+fn check_chunk(
+    evidence: &Evidence<'_>,
+    chunk_info: &KnownChunk,
+    write_quorum: u8,
+) -> Result<(), String> {
     let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
     let destroyed = evidence.truth.destroyed.count(&key);
     let replicas_min = usize::from(write_quorum).saturating_sub(destroyed);
@@ -51,14 +63,15 @@ fn check_chunk(evidence: &Evidence<'_>, chunk_info: &KnownChunk, write_quorum: u
     }
 
     Err(format!(
-        "chunk {key} was acknowledged with {write_quorum} replicas; {destroyed} were destroyed, and {replicas} are left"
+        "chunk {key} was acknowledged with {write_quorum} replicas; {destroyed} were destroyed, \
+         and {replicas} are left"
     ))
 }
 
 impl Invariant for AcknowledgedDataIsKept {
     const NAME: &'static str = "acknowledged-data-is-kept";
-    const STATEMENT: &'static str =
-        "Each chunk of an acknowledged file has W durable replicas, minus any that faults destroyed.";
+    const STATEMENT: &'static str = "Each chunk of an acknowledged file has W durable replicas, \
+                                     minus any that faults destroyed.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
@@ -94,7 +107,9 @@ mod tests {
         let mut test = test();
         assert_eq!(check(&test).unwrap(), 2);
 
-        for bad_records in [vec![], vec![damaged(1, 1, 2)], vec![record(1, 1, 1, 8)], vec![record(1, 1, 2, 9)]] {
+        for bad_records in
+            [vec![], vec![damaged(1, 1, 2)], vec![record(1, 1, 1, 8)], vec![record(1, 1, 2, 9)]]
+        {
             test.set_storage(3, &bad_records);
             assert!(check(&test).is_err(), "{bad_records:?}");
         }

@@ -1,12 +1,14 @@
 //! A node's outstanding work is bounded.
 //!
-//! Every queue, retry and batch has a limit in `core/src/limit.rs`. Together, these limits bound a node's tasks and
-//! its queued blocking jobs. The bounds here are far above the numbers in normal operation, but a leak soon exceeds them.
+//! Every queue, retry and batch has a limit in `core/src/limit.rs`. Together, these limits bound a
+//! node's tasks and its queued blocking jobs. The bounds here are far above the numbers in normal
+//! operation, but a leak soon exceeds them.
 
 use super::{Evidence, Invariant};
 use dfs_core::id::{NodeName, Role};
 use dfs_core::limit::{
-    COPIES_AT_ONCE_MAX, METADATA_REQUESTS_MAX, PRIMARY_WRITES_MAX, REPLICA_WRITES_MAX, REPLICATION_MAX, STORE_READS_MAX,
+    COPIES_AT_ONCE_MAX, METADATA_REQUESTS_MAX, PRIMARY_WRITES_MAX, REPLICA_WRITES_MAX,
+    REPLICATION_MAX, STORE_READS_MAX,
 };
 
 /// A running node's current amount of work.
@@ -40,7 +42,10 @@ impl NodeLoad {
     /// Returns the maximum number of requests that the node serves at once.
     fn requests_max(&self) -> u64 {
         match self.name.role {
-            Role::Storage => (PRIMARY_WRITES_MAX + REPLICA_WRITES_MAX + STORE_READS_MAX + COPIES_AT_ONCE_MAX) as u64,
+            Role::Storage => {
+                (PRIMARY_WRITES_MAX + REPLICA_WRITES_MAX + STORE_READS_MAX + COPIES_AT_ONCE_MAX)
+                    as u64
+            }
             Role::Metadata => METADATA_REQUESTS_MAX as u64,
             _ => 0,
         }
@@ -63,7 +68,8 @@ impl NodeLoad {
 
     /// Returns the maximum number of queued blocking jobs.
     ///
-    /// That is a full queue of chunk store writes, plus one job for each request and each base task.
+    /// That is a full queue of chunk store writes, plus one job for each request and each base
+    /// task.
     fn queued_jobs_max(&self) -> u64 {
         WRITE_JOBS + self.requests_max() + BASE_TASKS
     }
@@ -71,15 +77,21 @@ impl NodeLoad {
 
 impl Invariant for BoundedQueues {
     const NAME: &'static str = "bounded-queues";
-    const STATEMENT: &'static str = "The number of tasks and of queued jobs of each node stays within its limits.";
+    const STATEMENT: &'static str =
+        "The number of tasks and of queued jobs of each node stays within its limits.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         for load in evidence.truth.loads {
-            let bounds =
-                [("tasks", load.tasks, load.tasks_max()), ("queued jobs", load.queued_jobs, load.queued_jobs_max())];
+            let bounds = [
+                ("tasks", load.tasks, load.tasks_max()),
+                ("queued jobs", load.queued_jobs, load.queued_jobs_max()),
+            ];
             for (what, count, max) in bounds {
                 if count > max {
-                    return Err(format!("{} has {count} {what}, and its limits allow {max}", load.name));
+                    return Err(format!(
+                        "{} has {count} {what}, and its limits allow {max}",
+                        load.name
+                    ));
                 }
             }
         }
@@ -97,8 +109,10 @@ mod tests {
     #[test]
     fn more_work_than_the_limits_allow_is_a_violation() {
         let mut test = TestEvidence::new();
-        let load = NodeLoad { name: NodeName::storage(NodeId(1)), peers: 12, tasks: 200, queued_jobs: 20 };
-        test.loads = vec![load.clone(), NodeLoad { name: NodeName::metadata(NodeId(1)), ..load.clone() }];
+        let load =
+            NodeLoad { name: NodeName::storage(NodeId(1)), peers: 12, tasks: 200, queued_jobs: 20 };
+        test.loads =
+            vec![load.clone(), NodeLoad { name: NodeName::metadata(NodeId(1)), ..load.clone() }];
         assert_eq!(BoundedQueues.check(&test.evidence()).unwrap(), 4);
 
         for (tasks, queued_jobs) in [(load.tasks_max() + 1, 0), (0, load.queued_jobs_max() + 1)] {

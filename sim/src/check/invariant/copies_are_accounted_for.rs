@@ -1,9 +1,10 @@
 //! Every replica that the metadata lists comes from an upload or from repair.
 //!
-//! When an upload commits a chunk, the metadata accepts only replicas on the nodes that were chosen for the chunk (its
-//! placement). Each replica that repair makes leaves a receipt, with the checksum that was read back from the new replica. So
-//! each holder of a chunk is either in the placement under which the chunk was written, or the target of a
-//! receipt for that chunk and placement. The metadata drops old receipts, so this check remembers them.
+//! When an upload commits a chunk, the metadata accepts only replicas on the nodes that were chosen
+//! for the chunk (its placement). Each replica that repair makes leaves a receipt, with the
+//! checksum that was read back from the new replica. So each holder of a chunk is either in the
+//! placement under which the chunk was written, or the target of a receipt for that chunk and
+//! placement. The metadata drops old receipts, so this check remembers them.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
@@ -34,14 +35,18 @@ impl CopiesAreAccountedFor {
             self.missed_receipts |= *number != self.last_receipt.map_or(0, |last| last + 1);
             self.last_receipt = Some(*number);
 
-            let CopyChange::Made { target, replaced, read_back, reason } = &receipt.change else { continue };
+            let CopyChange::Made { target, replaced, read_back, reason } = &receipt.change else {
+                continue;
+            };
             let chunk = receipt.chunk;
             let epoch = receipt.epoch;
 
             // The source equals the target exactly if the node found the chunk on its own disk.
             let is_found = *reason == CopyReason::Found;
             if *replaced == Some(*target) || (receipt.source == *target) != is_found {
-                return Err(format!("receipt {number}: node {target} copied chunk {chunk} from itself"));
+                return Err(format!(
+                    "receipt {number}: node {target} copied chunk {chunk} from itself"
+                ));
             }
 
             let group = tables.groups.get(&(chunk.blob.number, chunk.index.group()));
@@ -50,7 +55,10 @@ impl CopiesAreAccountedFor {
             if let Some(checksum) = current_group.and_then(|group| group.checksum(slot))
                 && checksum != *read_back
             {
-                return Err(format!("receipt {number}: the replica of chunk {chunk} has {read_back}, not {checksum}"));
+                return Err(format!(
+                    "receipt {number}: the replica of chunk {chunk} has {read_back}, not \
+                     {checksum}"
+                ));
             }
 
             self.repaired.insert((chunk, epoch, *target));
@@ -60,7 +68,9 @@ impl CopiesAreAccountedFor {
         if !self.missed_receipts && self.receipts != tables.counters.copies_made {
             let receipts = self.receipts;
             let replicas_made = tables.counters.copies_made;
-            return Err(format!("repair has made {replicas_made} replicas, and there are {receipts} receipts"));
+            return Err(format!(
+                "repair has made {replicas_made} replicas, and there are {receipts} receipts"
+            ));
         }
         Ok(())
     }
@@ -76,17 +86,20 @@ impl CopiesAreAccountedFor {
             let chunk = chunk_at(slot);
             let node = holder.node;
             let Some(placement) = group.placement_of(slot) else {
-                return Err(format!("storage node {node} is listed for chunk {chunk}, which does not exist"));
+                return Err(format!(
+                    "storage node {node} is listed for chunk {chunk}, which does not exist"
+                ));
             };
 
             let is_placed = placement.nodes.iter().any(|placed| holder.is_on(*placed));
-            let may_be_repaired = self.missed_receipts || self.repaired.contains(&(chunk, placement.epoch, node));
+            let may_be_repaired =
+                self.missed_receipts || self.repaired.contains(&(chunk, placement.epoch, node));
             if !is_placed && !may_be_repaired {
                 let epoch = placement.epoch;
                 let nodes = &placement.nodes;
                 return Err(format!(
-                    "storage node {node} is listed for chunk {chunk} of epoch {epoch}, but is not in its placement \
-                     ({nodes:?}) and has no receipt"
+                    "storage node {node} is listed for chunk {chunk} of epoch {epoch}, but is not \
+                     in its placement ({nodes:?}) and has no receipt"
                 ));
             }
         }
@@ -110,18 +123,27 @@ impl Invariant for CopiesAreAccountedFor {
 
         let mut facts = 0;
         for ((number, index), group) in &tables.groups {
-            let record = tables.blobs.get(number).ok_or_else(|| format!("blob {number} has a group, but no record"))?;
+            let record = tables
+                .blobs
+                .get(number)
+                .ok_or_else(|| format!("blob {number} has a group, but no record"))?;
             let blob = record.id(*number);
 
             for holder in group.holders() {
                 let node = tables.nodes.get(&holder.node);
-                let matches_node = node
-                    .is_some_and(|node| holder.generation <= node.generation && holder.verified_in <= node.incarnation);
+                let matches_node = node.is_some_and(|node| {
+                    holder.generation <= node.generation && holder.verified_in <= node.incarnation
+                });
                 if !matches_node {
-                    return Err(format!("group {index} of blob {number} has the holder {holder:?} on {node:?}"));
+                    return Err(format!(
+                        "group {index} of blob {number} has the holder {holder:?} on {node:?}"
+                    ));
                 }
 
-                self.check_holder(group, holder, |slot| ChunkId { blob, index: index.chunk(slot) })?;
+                self.check_holder(group, holder, |slot| ChunkId {
+                    blob,
+                    index: index.chunk(slot),
+                })?;
                 facts += 1;
             }
         }
@@ -166,7 +188,8 @@ mod tests {
         };
         let chunk = key(1, 0, 1).chunk;
         let at = ClusterTime(1_000);
-        let record = ReceiptRecord { at, chunk, epoch: Epoch(epoch), source: NodeId(source), change };
+        let record =
+            ReceiptRecord { at, chunk, epoch: Epoch(epoch), source: NodeId(source), change };
 
         state.receipts.insert(0, record);
         state.queues.entry(dfs_core::meta::inspect::RECEIPT_QUEUE).or_default().next = 1;

@@ -1,8 +1,8 @@
 //! Every replica that the metadata lists is intact and durable on its node's disk.
 //!
-//! An acknowledgement guarantees W replicas on stable storage (W is the write quorum), so nodes report only durable replicas.
-//! Reads and repair rely on that. The check does not wait for a power cut: a replica that would not survive one must not
-//! be listed.
+//! An acknowledgement guarantees W replicas on stable storage (W is the write quorum), so nodes
+//! report only durable replicas. Reads and repair rely on that. The check does not wait for a power
+//! cut: a replica that would not survive one must not be listed.
 //!
 //! Replicas that the simulator destroyed are exempt, even if the metadata lists them again later.
 
@@ -14,20 +14,28 @@ pub(super) struct CountedCopiesAreDurable;
 
 impl Invariant for CountedCopiesAreDurable {
     const NAME: &'static str = "counted-copies-are-durable";
-    const STATEMENT: &'static str =
-        "Each replica in the metadata is on its node's disk: durable, intact and with the recorded checksum.";
+    const STATEMENT: &'static str = "Each replica in the metadata is on its node's disk: durable, \
+                                     intact and with the recorded checksum.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let mut facts = 0;
-        for chunk_info in evidence.view.newest_state.iter().flat_map(|state| state.chunks.values()) {
+        for chunk_info in evidence.view.newest_state.iter().flat_map(|state| state.chunks.values())
+        {
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
-            for holder in chunk_info.holders.iter().filter(|holder| !evidence.truth.destroyed.contains(**holder, &key))
+            for holder in chunk_info
+                .holders
+                .iter()
+                .filter(|holder| !evidence.truth.destroyed.contains(**holder, &key))
             {
-                let record = evidence.view.storage.get(holder).and_then(|node| node.records.get(&key));
+                let record =
+                    evidence.view.storage.get(holder).and_then(|node| node.records.get(&key));
                 if record.and_then(|record| record.whole()) != Some(chunk_info.checksum) {
-                    let condition = record.map_or("nothing".to_owned(), |record| format!("{:?}", record.condition));
+                    let condition = record
+                        .map_or("nothing".to_owned(), |record| format!("{:?}", record.condition));
                     let checksum = chunk_info.checksum;
-                    return Err(format!("node {holder} is listed for chunk {key} ({checksum}), but has {condition}"));
+                    return Err(format!(
+                        "node {holder} is listed for chunk {key} ({checksum}), but has {condition}"
+                    ));
                 }
                 facts += 1;
             }
@@ -56,7 +64,9 @@ mod tests {
         test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2])]);
         assert_eq!(check(&test).unwrap(), 2);
 
-        for bad_records in [vec![], vec![damaged(1, 0, 1)], vec![record(1, 0, 1, 8)], vec![record(1, 0, 2, 7)]] {
+        for bad_records in
+            [vec![], vec![damaged(1, 0, 1)], vec![record(1, 0, 1, 8)], vec![record(1, 0, 2, 7)]]
+        {
             test.set_storage(2, &bad_records);
             assert!(check(&test).is_err(), "{bad_records:?}");
         }

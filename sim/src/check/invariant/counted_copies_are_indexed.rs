@@ -1,9 +1,9 @@
 //! A storage node can find every replica that the metadata lists for it.
 //!
-//! A storage node finds chunks through an index of its segment files. Every record before the last checkpoint must be
-//! in the index. The node searches the files for later records when it starts
-//! (`engine/src/chunk_store/index.rs`). A record that is neither indexed nor found by that search is intact
-//! but cannot be read. Users do not notice, because they read another replica.
+//! A storage node finds chunks through an index of its segment files. Every record before the last
+//! checkpoint must be in the index. The node searches the files for later records when it starts
+//! (`engine/src/chunk_store/index.rs`). A record that is neither indexed nor found by that search
+//! is intact but cannot be read. Users do not notice, because they read another replica.
 //!
 //! Indexes are only read from running nodes, and only in full inspections.
 
@@ -19,15 +19,23 @@ impl Invariant for CountedCopiesAreIndexed {
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let mut facts = 0;
-        for chunk_info in evidence.view.newest_state.iter().flat_map(|state| state.chunks.values()) {
+        for chunk_info in evidence.view.newest_state.iter().flat_map(|state| state.chunks.values())
+        {
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
-            for holder in chunk_info.holders.iter().filter(|holder| !evidence.truth.destroyed.contains(**holder, &key))
+            for holder in chunk_info
+                .holders
+                .iter()
+                .filter(|holder| !evidence.truth.destroyed.contains(**holder, &key))
             {
-                let index_keys = evidence.view.storage.get(holder).and_then(|node| node.indexed.as_ref());
+                let index_keys =
+                    evidence.view.storage.get(holder).and_then(|node| node.indexed.as_ref());
                 let Some(index_keys) = index_keys else { continue };
 
                 if !index_keys.contains(&key) {
-                    return Err(format!("storage node {holder} is listed for chunk {key}, which is not in its index"));
+                    return Err(format!(
+                        "storage node {holder} is listed for chunk {key}, which is not in its \
+                         index"
+                    ));
                 }
                 facts += 1;
             }
@@ -49,7 +57,11 @@ mod tests {
         let mut test = TestEvidence::new();
         test.set_storage(1, &[record(1, 0, 1, 7)]);
         test.set_chunks(&[(key(1, 0, 1), 7, &[1])]);
-        assert_eq!(CountedCopiesAreIndexed.check(&test.evidence()).unwrap(), 0, "the index was not read");
+        assert_eq!(
+            CountedCopiesAreIndexed.check(&test.evidence()).unwrap(),
+            0,
+            "the index was not read"
+        );
 
         let node = test.view.storage.get_mut(&NodeId(1)).unwrap();
         node.indexed = Some(BTreeSet::from([key(1, 0, 1), key(2, 0, 1)]));

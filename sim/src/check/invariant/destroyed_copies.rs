@@ -1,7 +1,8 @@
-//! Tracks the replicas that the simulator destroyed by wiping a disk, restoring old data, or flipping bits.
+//! Tracks the replicas that the simulator destroyed by wiping a disk, restoring old data, or
+//! flipping bits.
 //!
-//! The simulator compares the node's data before and after each of these faults, so the invariants excuse only the replicas that it
-//! really destroyed.
+//! The simulator compares the node's data before and after each of these faults, so the invariants
+//! excuse only the replicas that it really destroyed.
 
 use crate::cluster::inspect::WholeRecords;
 use dfs_core::id::NodeId;

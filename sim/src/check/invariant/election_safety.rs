@@ -1,9 +1,10 @@
 //! There is at most one leader per term.
 //!
-//! Source: Ongaro and Ousterhout, *In Search of an Understandable Consensus Algorithm* (USENIX ATC 2014), figure 3 and
-//! §5.2: *Election Safety: at most one leader can be elected in a given term.* There are two checks. First, the votes
-//! on the disks must name only one winner of a term. Second, only the leader of a term creates log entries with that
-//! term, one per index. So two different entries with the same term and index prove that there were two leaders.
+//! Source: Ongaro and Ousterhout, *In Search of an Understandable Consensus Algorithm* (USENIX ATC
+//! 2014), figure 3 and §5.2: *Election Safety: at most one leader can be elected in a given term.*
+//! There are two checks. First, the votes on the disks must name only one winner of a term. Second,
+//! only the leader of a term creates log entries with that term, one per index. So two different
+//! entries with the same term and index prove that there were two leaders.
 
 use super::{Evidence, Invariant};
 use dfs_core::checksum::Digest;
@@ -29,14 +30,20 @@ impl Invariant for ElectionSafety {
             if let Some(vote) = node.vote.filter(|vote| vote.won) {
                 let leader = *self.leaders.entry(vote.term).or_insert(vote.node);
                 if leader != vote.node {
-                    return Err(format!("nodes {leader} and {} both lead term {}", vote.node, vote.term));
+                    return Err(format!(
+                        "nodes {leader} and {} both lead term {}",
+                        vote.node, vote.term
+                    ));
                 }
                 facts += 1;
             }
 
             for entry in &node.entries[node.first_new..] {
                 if *self.entries.entry(entry.place).or_insert(entry.hash) != entry.hash {
-                    return Err(format!("{} has a different {} than was seen before", node.name, entry.place));
+                    return Err(format!(
+                        "{} has a different {} than was seen before",
+                        node.name, entry.place
+                    ));
                 }
                 facts += 1;
             }

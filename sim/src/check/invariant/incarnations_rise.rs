@@ -1,10 +1,11 @@
-//! Each start of a storage node gets a higher incarnation number, and each new store gets a higher generation number.
+//! Each start of a storage node gets a higher incarnation number, and each new store gets a higher
+//! generation number.
 //!
-//! Otherwise, late messages of an earlier process would be accepted, and replicas on a store that no longer exists would
-//! count.
+//! Otherwise, late messages of an earlier process would be accepted, and replicas on a store that
+//! no longer exists would count.
 //!
-//! The check compares the newest metadata state at two moments. It does not see node starts in between, but later
-//! incarnation numbers must be higher too.
+//! The check compares the newest metadata state at two moments. It does not see node starts in
+//! between, but later incarnation numbers must be higher too.
 
 use super::{Evidence, Invariant};
 use dfs_core::id::NodeId;
@@ -40,12 +41,14 @@ fn check_change(old: &NodeRecord, new: &NodeRecord) -> Result<(), String> {
 
 impl Invariant for IncarnationsRise {
     const NAME: &'static str = "incarnations-rise";
-    const STATEMENT: &'static str =
-        "A storage node's incarnation rises with each start, and its generation with each new store.";
+    const STATEMENT: &'static str = "A storage node's incarnation rises with each start, and its \
+                                     generation with each new store.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let mut facts = 0;
-        for record in evidence.view.newest_state.iter().flat_map(|state| state.tables.nodes.values()) {
+        for record in
+            evidence.view.newest_state.iter().flat_map(|state| state.tables.nodes.values())
+        {
             if let Some(old_record) = self.nodes.insert(record.node, record.clone()) {
                 check_change(&old_record, record)?;
             }

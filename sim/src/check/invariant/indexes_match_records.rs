@@ -1,8 +1,9 @@
 //! Every index and counter of the metadata state agrees with the records.
 //!
-//! Some tables of `core/src/meta.rs` only index or count the records of other tables. The check computes each of them
-//! from the records and compares the result. If a group is missing in an index, repair finds its missing replicas late. A
-//! superfluous entry costs a useless lookup each time the index is searched.
+//! Some tables of `core/src/meta.rs` only index or count the records of other tables. The check
+//! computes each of them from the records and compares the result. If a group is missing in an
+//! index, repair finds its missing replicas late. A superfluous entry costs a useless lookup each
+//! time the index is searched.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::{FIRST_PARITY_GROUP, StateTables};
@@ -10,7 +11,8 @@ use dfs_core::erasure::CodingStage;
 use dfs_core::id::GroupIndex;
 use dfs_core::location::Domains;
 use dfs_core::meta::inspect::{
-    BlobState, EntryTarget, FREED_QUEUE, GroupRecord, RECEIPT_QUEUE, REQUEST_QUEUE, Retention, TrashItem,
+    BlobState, EntryTarget, FREED_QUEUE, GroupRecord, RECEIPT_QUEUE, REQUEST_QUEUE, Retention,
+    TrashItem,
 };
 use dfs_core::name::NameBytes;
 use dfs_core::quorum::Topology;
@@ -33,11 +35,17 @@ fn compare<T: PartialEq + Debug>(what: &str, stored: &T, derived: &T) -> Result<
 /// Compares a stored table with the table derived from the records.
 ///
 /// Returns the number of entries, or an error that names the first difference.
-fn compare_tables<T: Ord + Debug>(what: &str, stored: &BTreeSet<T>, derived: &BTreeSet<T>) -> Result<u64, String> {
+fn compare_tables<T: Ord + Debug>(
+    what: &str,
+    stored: &BTreeSet<T>,
+    derived: &BTreeSet<T>,
+) -> Result<u64, String> {
     match (stored.difference(derived).next(), derived.difference(stored).next()) {
         (None, None) => Ok(stored.len() as u64),
         (Some(extra), _) => Err(format!("{what}: {extra:?} is stored, but is not in the records")),
-        (None, Some(missing)) => Err(format!("{what}: {missing:?} is in the records, but is not stored")),
+        (None, Some(missing)) => {
+            Err(format!("{what}: {missing:?} is in the records, but is not stored"))
+        }
     }
 }
 
@@ -99,12 +107,15 @@ fn check_uploads(tables: &StateTables) -> Result<u64, String> {
     let uploads = tables.uploads.iter().map(|(nonce, upload)| (*nonce, upload.blob)).collect();
     let mut facts = compare_tables("uploads", &uploads, &open_blobs.iter().copied().collect())?;
 
-    let names =
-        open_blobs.iter().map(|(nonce, number)| (NameBytes::from(&tables.uploads[nonce].name), *number)).collect();
+    let names = open_blobs
+        .iter()
+        .map(|(nonce, number)| (NameBytes::from(&tables.uploads[nonce].name), *number))
+        .collect();
     facts += compare_tables("uploads by name", &tables.open_uploads, &names)?;
     facts += compare("open uploads", &tables.counters.open_uploads, &(open_blobs.len() as u64))?;
 
-    let abandoned_index = tables.abandoned.iter().map(|(number, row)| (*number, row.blob)).collect();
+    let abandoned_index =
+        tables.abandoned.iter().map(|(number, row)| (*number, row.blob)).collect();
     Ok(facts + compare_tables("abandoned uploads", &abandoned_index, &abandoned_blobs)?)
 }
 
@@ -125,15 +136,29 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
 
         numbers.push(key.number);
         if key.retention == Retention::Grace {
-            let origin = record.origin.as_ref().ok_or_else(|| format!("{key:?} has no name to be listed under"))?;
-            let slash = if matches!(record.item, TrashItem::Entry(EntryTarget::Directory(_))) { "/" } else { "" };
-            removed_names.push((NameBytes::concat(&[origin.name.as_bytes(), slash.as_bytes()]), key.number, key.at));
+            let origin = record
+                .origin
+                .as_ref()
+                .ok_or_else(|| format!("{key:?} has no name to be listed under"))?;
+            let slash = if matches!(record.item, TrashItem::Entry(EntryTarget::Directory(_))) {
+                "/"
+            } else {
+                ""
+            };
+            removed_names.push((
+                NameBytes::concat(&[origin.name.as_bytes(), slash.as_bytes()]),
+                key.number,
+                key.at,
+            ));
         }
     }
 
-    let mut facts = compare("numbers in the trash", &tables.trash.len(), &BTreeSet::from_iter(numbers).len())?;
-    let name_index = tables.removed.iter().map(|((name, number), at)| (name, *number, *at)).collect();
-    let removed_names = removed_names.iter().map(|(name, number, at)| (name, *number, *at)).collect();
+    let mut facts =
+        compare("numbers in the trash", &tables.trash.len(), &BTreeSet::from_iter(numbers).len())?;
+    let name_index =
+        tables.removed.iter().map(|((name, number), at)| (name, *number, *at)).collect();
+    let removed_names =
+        removed_names.iter().map(|(name, number, at)| (name, *number, *at)).collect();
     facts += compare_tables("removed names", &name_index, &removed_names)?;
 
     let revisions = tables.old_versions.iter().map(|(id, old)| (*id, old.version.commit)).collect();
@@ -145,7 +170,9 @@ fn check_groups(tables: &StateTables) -> Result<u64, String> {
     let mut placed_on = BTreeSet::new();
     let mut needs = BTreeSet::new();
     for ((blob, index), group) in &tables.groups {
-        placed_on.extend(group.holders().iter().map(|holder| (holder.node, holder.generation, *blob, *index)));
+        placed_on.extend(
+            group.holders().iter().map(|holder| (holder.node, holder.generation, *blob, *index)),
+        );
 
         let stage = group.coding.map(|coding| coding.stage);
         let is_coded = stage == Some(CodingStage::Coded);
@@ -154,9 +181,13 @@ fn check_groups(tables: &StateTables) -> Result<u64, String> {
             continue;
         }
 
-        let blob_replication = tables.blobs.get(blob).map_or(0, |record| usize::from(record.copies()));
+        let blob_replication =
+            tables.blobs.get(blob).map_or(0, |record| usize::from(record.copies()));
         let replication = if is_coded { 1 } else { blob_replication };
-        let chunk_needs = group.known().slots().filter_map(|slot| repair_need(group, slot, replication, is_converting));
+        let chunk_needs = group
+            .known()
+            .slots()
+            .filter_map(|slot| repair_need(group, slot, replication, is_converting));
         if let Some(need) = chunk_needs.min() {
             needs.insert((need, *blob, *index));
         }
@@ -169,7 +200,12 @@ fn check_groups(tables: &StateTables) -> Result<u64, String> {
 /// Returns the repair work that the chunk in `slot` needs, if any.
 ///
 /// `is_converting` is true while the group changes to or from erasure coding.
-fn repair_need(group: &GroupRecord, slot: u32, replication: usize, is_converting: bool) -> Option<RecordedNeed> {
+fn repair_need(
+    group: &GroupRecord,
+    slot: u32,
+    replication: usize,
+    is_converting: bool,
+) -> Option<RecordedNeed> {
     let holders = || group.holders().iter().filter(move |holder| holder.held.has(slot));
     let replicas = holders().count();
     let verified_replicas = holders().filter(|holder| holder.verified.has(slot)).count();
@@ -193,20 +229,27 @@ fn check_freed(tables: &StateTables) -> Result<u64, String> {
 
     for (number, row) in &tables.freed {
         let blob = row.blob.number;
-        let groups = tables.groups.range((blob, GroupIndex(0))..=(blob, GroupIndex(u32::MAX))).count();
+        let groups =
+            tables.groups.range((blob, GroupIndex(0))..=(blob, GroupIndex(u32::MAX))).count();
         let has_leftover_groups = groups > 0 && *number < counters.next_deletable;
         if groups != row.groups as usize || has_leftover_groups {
             return Err(format!("freed blob {number} is {row:?}, and has {groups} groups"));
         }
 
-        let is_freed =
-            tables.blobs.get(&blob).is_some_and(|record| record.state == BlobState::Freed { position: *number });
+        let is_freed = tables
+            .blobs
+            .get(&blob)
+            .is_some_and(|record| record.state == BlobState::Freed { position: *number });
         if !is_freed || !(queue.first..queue.next).contains(number) {
             return Err(format!("{row:?} cannot be number {number} in the list of freed blobs"));
         }
     }
 
-    let count = tables.blobs.values().filter(|record| matches!(record.state, BlobState::Freed { .. })).count();
+    let count = tables
+        .blobs
+        .values()
+        .filter(|record| matches!(record.state, BlobState::Freed { .. }))
+        .count();
     let bytes = tables.freed.values().map(|row| row.bytes).sum();
     let facts = tables.freed.len() as u64 + compare("freed blobs", &tables.freed.len(), &count)?;
     Ok(facts + compare("bytes of freed blobs", &counters.freed_bytes, &bytes)?)
@@ -218,21 +261,34 @@ fn check_freed(tables: &StateTables) -> Result<u64, String> {
 fn check_request_order(tables: &StateTables) -> Result<u64, String> {
     let counters = &tables.counters;
     let numbers = tables.queue(REQUEST_QUEUE).first..tables.queue(REQUEST_QUEUE).next;
-    let mut facts = compare("kept replies", &(numbers.end - numbers.start), &(tables.requests.len() as u64))?;
-    facts += compare_tables("numbers of replies", &tables.request_order.keys().copied().collect(), &numbers.collect())?;
+    let mut facts =
+        compare("kept replies", &(numbers.end - numbers.start), &(tables.requests.len() as u64))?;
+    facts += compare_tables(
+        "numbers of replies",
+        &tables.request_order.keys().copied().collect(),
+        &numbers.collect(),
+    )?;
 
     let requests = tables.request_order.values().copied().collect();
-    facts += compare_tables("numbered replies", &requests, &tables.requests.keys().copied().collect())?;
+    facts +=
+        compare_tables("numbered replies", &requests, &tables.requests.keys().copied().collect())?;
 
-    let times: Vec<_> = tables.request_order.values().map(|request| tables.requests[request].at).collect();
-    facts += compare("time of the oldest reply", &counters.oldest_request, &times.first().copied())?;
+    let times: Vec<_> =
+        tables.request_order.values().map(|request| tables.requests[request].at).collect();
+    facts +=
+        compare("time of the oldest reply", &counters.oldest_request, &times.first().copied())?;
 
-    if times.is_sorted() { Ok(facts) } else { Err("the kept replies are not in the order of their age".to_owned()) }
+    if times.is_sorted() {
+        Ok(facts)
+    } else {
+        Err("the kept replies are not in the order of their age".to_owned())
+    }
 }
 
 impl Invariant for IndexesMatchRecords {
     const NAME: &'static str = "indexes-match-records";
-    const STATEMENT: &'static str = "Every index and counter of the metadata state agrees with its records.";
+    const STATEMENT: &'static str =
+        "Every index and counter of the metadata state agrees with its records.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         evidence.view.newest_state.as_ref().map_or(Ok(0), |state| check_tables(&state.tables))
@@ -261,8 +317,14 @@ mod tests {
     #[test]
     fn the_trash_is_indexed() {
         assert!(fails(|state| state.removed.pop_first()));
-        assert!(fails(|state| state.removed.insert(("e".into(), 0), ClusterTime(1))), "another time");
-        assert!(fails(|state| state.removed.insert(("d/a".into(), 1), ClusterTime(1_000))), "only displaced");
+        assert!(
+            fails(|state| state.removed.insert(("e".into(), 0), ClusterTime(1))),
+            "another time"
+        );
+        assert!(
+            fails(|state| state.removed.insert(("d/a".into(), 1), ClusterTime(1_000))),
+            "only displaced"
+        );
         assert!(fails(|state| state.old_revisions.pop_first()));
         let current = VersionId { inode: FILE, created: CommitNumber(3) };
         assert!(fails(|state| state.old_revisions.insert((current, CommitNumber(3)))));
@@ -294,10 +356,16 @@ mod tests {
         let group = (NodeId(3), 0, BlobNumber(1), GroupIndex(0));
         assert!(fails(|state| state.placed_on.insert(group)));
         assert!(fails(|state| state.placed_on.pop_first()));
-        assert!(fails(|state| state.repair_needs.insert((RecordedNeed::Checks, BlobNumber(1), GroupIndex(0)))));
+        assert!(fails(|state| state.repair_needs.insert((
+            RecordedNeed::Checks,
+            BlobNumber(1),
+            GroupIndex(0)
+        ))));
         assert!(fails(|state| state.repair_needs.pop_first()));
         assert!(fails(|state| state.uploads.clear()));
-        assert!(fails(|state| state.uploads.insert(UploadNonce(9), state.uploads[&UploadNonce(2)].clone())));
+        assert!(fails(|state| state
+            .uploads
+            .insert(UploadNonce(9), state.uploads[&UploadNonce(2)].clone())));
         assert!(fails(|state| state.blobs.insert(BlobNumber(3), blob(BlobState::Abandoned))));
         assert!(fails(|state| state.open_uploads.clear()));
         assert!(fails(|state| state.open_uploads.insert(("a".into(), BlobNumber(1)))));

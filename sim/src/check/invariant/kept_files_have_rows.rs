@@ -1,7 +1,7 @@
 //! Older object versions and multipart upload parts never leak, and their rows never dangle.
 //!
-//! These *kept* files have neither a name nor a trash item. Only a row in a bucket table refers to them. A file without a row would
-//! never be freed, and a file with two rows would be freed twice.
+//! These *kept* files have neither a name nor a trash item. Only a row in a bucket table refers to
+//! them. A file without a row would never be freed, and a file with two rows would be freed twice.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
@@ -21,15 +21,21 @@ fn check_files(tables: &StateTables) -> Result<u64, String> {
     let parts = tables.objects.parts.values().map(|file| (*file, None));
 
     for (file, commit) in versions.chain(parts) {
-        let record = tables.inodes.get(&file).filter(|record| matches!(record.place, InodePlace::Kept(_)));
+        let record =
+            tables.inodes.get(&file).filter(|record| matches!(record.place, InodePlace::Kept(_)));
         let version = record.and_then(InodeRecord::version);
-        let matches_row = version.is_some_and(|version| commit.is_none_or(|commit| commit == version.created));
+        let matches_row =
+            version.is_some_and(|version| commit.is_none_or(|commit| commit == version.created));
         if !matches_row || !files_with_rows.insert(file) {
-            return Err(format!("file {file} has two rows, or one that does not fit {:?}", tables.inodes.get(&file)));
+            return Err(format!(
+                "file {file} has two rows, or one that does not fit {:?}",
+                tables.inodes.get(&file)
+            ));
         }
     }
 
-    let mut kept_files = tables.inodes.iter().filter(|(_, record)| matches!(record.place, InodePlace::Kept(_)));
+    let mut kept_files =
+        tables.inodes.iter().filter(|(_, record)| matches!(record.place, InodePlace::Kept(_)));
     match kept_files.find(|(file, _)| !files_with_rows.contains(file)) {
         Some((file, _)) => Err(format!("file {file} is kept, and is neither a version nor a part")),
         None => Ok(files_with_rows.len() as u64),
@@ -44,8 +50,12 @@ fn check_rows(tables: &StateTables) -> Result<u64, String> {
 
     let open_uploads = objects.multiparts.keys().map(|(.., upload)| *upload);
     let uploads: BTreeSet<_> = open_uploads.chain(objects.ended.values().copied()).collect();
-    if let Some((upload, number)) = objects.parts.keys().find(|(upload, _)| !uploads.contains(upload)) {
-        return Err(format!("part {number} belongs to upload {upload}, which is neither open nor listed as ended"));
+    if let Some((upload, number)) =
+        objects.parts.keys().find(|(upload, _)| !uploads.contains(upload))
+    {
+        return Err(format!(
+            "part {number} belongs to upload {upload}, which is neither open nor listed as ended"
+        ));
     }
 
     let version_buckets = objects.kept.keys().map(|(bucket, ..)| *bucket);
@@ -55,21 +65,30 @@ fn check_rows(tables: &StateTables) -> Result<u64, String> {
     }
 
     let versions: BTreeSet<_> = tables.versions().map(|version| version.id.created).collect();
-    if let Some((commit, _)) = objects.version_parts.keys().find(|(commit, _)| !versions.contains(commit)) {
+    if let Some((commit, _)) =
+        objects.version_parts.keys().find(|(commit, _)| !versions.contains(commit))
+    {
         return Err(format!("version {commit} is gone, and still has rows of its parts"));
     }
 
     let null_rows: Vec<_> = objects.kept.iter().filter(|(_, row)| row.is_null).collect();
-    let expected_index: BTreeMap<_, _> =
-        null_rows.iter().map(|((bucket, key, commit), _)| ((*bucket, key.clone()), *commit)).collect();
+    let expected_index: BTreeMap<_, _> = null_rows
+        .iter()
+        .map(|((bucket, key, commit), _)| ((*bucket, key.clone()), *commit))
+        .collect();
     if expected_index != objects.null_versions || expected_index.len() != null_rows.len() {
-        return Err(format!("the null versions are {null_rows:?}, and their index is {:?}", objects.null_versions));
+        return Err(format!(
+            "the null versions are {null_rows:?}, and their index is {:?}",
+            objects.null_versions
+        ));
     }
 
     let versioned_buckets = objects.versioned().count() as u64;
     let stored_count = tables.counters.versioned_buckets;
     if versioned_buckets != stored_count {
-        return Err(format!("{versioned_buckets} buckets have versioning, and {stored_count} are counted"));
+        return Err(format!(
+            "{versioned_buckets} buckets have versioning, and {stored_count} are counted"
+        ));
     }
 
     Ok((objects.kept.len() + objects.unfinished_rows() + objects.version_parts.len()) as u64)
@@ -77,8 +96,8 @@ fn check_rows(tables: &StateTables) -> Result<u64, String> {
 
 impl Invariant for KeptFilesHaveRows {
     const NAME: &'static str = "kept-files-have-rows";
-    const STATEMENT: &'static str =
-        "Each older version and part has exactly one row, which belongs to a bucket, an upload or a version.";
+    const STATEMENT: &'static str = "Each older version and part has exactly one row, which \
+                                     belongs to a bucket, an upload or a version.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
@@ -106,7 +125,10 @@ mod tests {
     #[test]
     fn a_part_needs_one_row_and_an_upload() {
         assert!(!fails(|_| ()));
-        assert!(fails(|state| state.objects.parts.clear()) && fails(|state| state.objects.ended.clear()));
+        assert!(
+            fails(|state| state.objects.parts.clear())
+                && fails(|state| state.objects.ended.clear())
+        );
         assert!(fails(|state| state.objects.parts.insert((MultipartId(9), 2), DELETED)));
         assert!(fails(|state| state.objects.parts.insert((MultipartId(9), 2), FILE)));
         assert!(fails(|state| state.inodes.remove(&DELETED)));

@@ -1,12 +1,14 @@
 //! A committed entry never changes, and every later leader has it.
 //!
-//! Source: Ongaro and Ousterhout (USENIX ATC 2014), figure 3 and §5.4: *Leader Completeness: if a log entry is committed
-//! in a given term, then that entry will be present in the logs of the leaders for all higher-numbered terms* and *State
-//! Machine Safety: if a server has applied a log entry at a given index to its state machine, no other server will ever
-//! apply a different log entry for the same index.*
+//! Source: Ongaro and Ousterhout (USENIX ATC 2014), figure 3 and §5.4: *Leader Completeness: if a
+//! log entry is committed in a given term, then that entry will be present in the logs of the
+//! leaders for all higher-numbered terms* and *State Machine Safety: if a server has applied a log
+//! entry at a given index to its state machine, no other server will ever apply a different log
+//! entry for the same index.*
 //!
-//! An entry is known to be committed once a metadata node has applied it. That node's log identifies the applied entries, provided that it
-//! contains the last one. It may not while a snapshot is replacing the log.
+//! An entry is known to be committed once a metadata node has applied it. That node's log
+//! identifies the applied entries, provided that it contains the last one. It may not while a
+//! snapshot is replacing the log.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::MetadataNodeView;
@@ -36,7 +38,13 @@ struct CommittedEntry {
 
 impl LeaderCompleteness {
     /// Records an entry that a node applied. Fails if another was committed at its index.
-    fn add(&mut self, place: LogPlace, hash: Option<Digest>, highest_term: u64, node_name: &str) -> Result<(), String> {
+    fn add(
+        &mut self,
+        place: LogPlace,
+        hash: Option<Digest>,
+        highest_term: u64,
+        node_name: &str,
+    ) -> Result<(), String> {
         let new_entry = CommittedEntry { term: place.term, hash, committed_by: highest_term };
         let entry = self.committed.entry(place.index).or_insert(new_entry);
 
@@ -55,7 +63,12 @@ impl LeaderCompleteness {
     /// Records the entries that a node has applied since the last check as committed.
     ///
     /// `highest_term` is the highest term on any node. Returns the number of compared facts.
-    fn add_applied(&mut self, node: NodeId, view: &MetadataNodeView, highest_term: u64) -> Result<u64, String> {
+    fn add_applied(
+        &mut self,
+        node: NodeId,
+        view: &MetadataNodeView,
+        highest_term: u64,
+    ) -> Result<u64, String> {
         let Some(applied) = view.applied else { return Ok(0) };
         self.add(applied, None, highest_term, &view.name)?;
 
@@ -65,11 +78,14 @@ impl LeaderCompleteness {
         }
 
         let log_was_read_again = view.first_new == 0;
-        let last_compared_index = if log_was_read_again { 0 } else { self.compared.get(&node).copied().unwrap_or(0) };
+        let last_compared_index =
+            if log_was_read_again { 0 } else { self.compared.get(&node).copied().unwrap_or(0) };
         let start = view.entries.partition_point(|entry| entry.place.index <= last_compared_index);
 
         let mut facts = 1;
-        for entry in view.entries[start..].iter().take_while(|entry| entry.place.index <= applied.index) {
+        for entry in
+            view.entries[start..].iter().take_while(|entry| entry.place.index <= applied.index)
+        {
             self.add(entry.place, Some(entry.hash), highest_term, &view.name)?;
             facts += 1;
         }
@@ -88,12 +104,16 @@ impl LeaderCompleteness {
 
         for (index, committed) in unpurged_entries.filter(|(_, entry)| entry.committed_by < term) {
             let is_in_log = view.entry(*index).is_some_and(|entry| {
-                entry.place.term == committed.term && committed.hash.is_none_or(|hash| hash == entry.hash)
+                entry.place.term == committed.term
+                    && committed.hash.is_none_or(|hash| hash == entry.hash)
             });
             if !is_in_log {
                 let name = &view.name;
                 let old_term = committed.term;
-                return Err(format!("{name} leads term {term} without the committed entry {index} of term {old_term}"));
+                return Err(format!(
+                    "{name} leads term {term} without the committed entry {index} of term \
+                     {old_term}"
+                ));
             }
             facts += 1;
         }
@@ -104,12 +124,13 @@ impl LeaderCompleteness {
 
 impl Invariant for LeaderCompleteness {
     const NAME: &'static str = "leader-completeness";
-    const STATEMENT: &'static str =
-        "A committed entry of the metadata log never changes, and every later leader has it in its log.";
+    const STATEMENT: &'static str = "A committed entry of the metadata log never changes, and \
+                                     every later leader has it in its log.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let metadata = &evidence.view.metadata;
-        let highest_term = metadata.values().filter_map(|view| Some(view.vote?.term)).max().unwrap_or(0);
+        let highest_term =
+            metadata.values().filter_map(|view| Some(view.vote?.term)).max().unwrap_or(0);
 
         let mut facts = 0;
         for (node, view) in metadata {
@@ -159,20 +180,29 @@ mod tests {
         let mut test = TestEvidence::new();
         test.set_metadata(1, metadata(&[(1, 1), (1, 2), (1, 3)]).with_applied(1, 3));
         test.set_metadata(2, metadata(&[(1, 1), (2, 2)]).with_applied(1, 3));
-        assert!(invariant.check(&test.evidence()).is_ok(), "a snapshot was installed, and the log is not replaced yet");
+        assert!(
+            invariant.check(&test.evidence()).is_ok(),
+            "a snapshot was installed, and the log is not replaced yet"
+        );
 
         test.set_metadata(2, metadata(&[(1, 1), (2, 2), (2, 3)]).with_applied(1, 3));
         assert!(invariant.check(&test.evidence()).is_ok());
 
         test.set_metadata(2, metadata(&[]).with_applied(2, 3));
-        assert!(invariant.check(&test.evidence()).is_err(), "the last applied entry is compared even without a log");
+        assert!(
+            invariant.check(&test.evidence()).is_err(),
+            "the last applied entry is compared even without a log"
+        );
     }
 
     #[test]
     fn a_later_leader_has_all_committed_entries() {
         let mut invariant = LeaderCompleteness::default();
         let mut test = TestEvidence::new();
-        test.set_metadata(1, metadata(&[(1, 1), (1, 2)]).with_applied(1, 2).with_vote(vote(1, 1, true)));
+        test.set_metadata(
+            1,
+            metadata(&[(1, 1), (1, 2)]).with_applied(1, 2).with_vote(vote(1, 1, true)),
+        );
         test.set_metadata(2, metadata(&[(1, 1)]).with_vote(vote(1, 1, true)));
         assert!(invariant.check(&test.evidence()).is_ok());
 
@@ -197,7 +227,10 @@ mod tests {
     fn a_leader_of_an_earlier_term_may_lack_them() {
         let mut invariant = LeaderCompleteness::default();
         let mut test = TestEvidence::new();
-        test.set_metadata(1, metadata(&[(1, 1), (2, 2)]).with_applied(2, 2).with_vote(vote(2, 1, true)));
+        test.set_metadata(
+            1,
+            metadata(&[(1, 1), (2, 2)]).with_applied(2, 2).with_vote(vote(2, 1, true)),
+        );
         test.set_metadata(2, metadata(&[(1, 1)]).with_vote(vote(1, 2, true)));
         assert!(invariant.check(&test.evidence()).is_ok());
     }

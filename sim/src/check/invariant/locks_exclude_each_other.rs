@@ -1,7 +1,8 @@
 //! No two sessions have conflicting locks, and the tables of sessions and claims agree.
 //!
-//! A claim is a session's lock or hold on a file. If a session did not list one of its claims, the claim would outlast it and block
-//! the file forever. A held file without a claim would never be freed. The check detects conflicts without using the production code.
+//! A claim is a session's lock or hold on a file. If a session did not list one of its claims, the
+//! claim would outlast it and block the file forever. A held file without a claim would never be
+//! freed. The check detects conflicts without using the production code.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
@@ -28,10 +29,16 @@ fn conflict(one: &Lock, other: &Lock) -> bool {
 fn check_locks(tables: &StateTables) -> Result<u64, String> {
     let mut count = 0;
     for (inode, claims) in &tables.claims {
-        let locks = || claims.0.iter().flat_map(|(session, locks)| locks.iter().map(move |lock| (session, lock)));
+        let locks = || {
+            claims
+                .0
+                .iter()
+                .flat_map(|(session, locks)| locks.iter().map(move |lock| (session, lock)))
+        };
         for (session, lock) in locks() {
-            let rival =
-                locks().find(|&(other_session, other_lock)| other_session < session && conflict(lock, other_lock));
+            let rival = locks().find(|&(other_session, other_lock)| {
+                other_session < session && conflict(lock, other_lock)
+            });
             if let Some(other) = rival {
                 return Err(format!("file {inode} has both {other:?} and {:?}", (session, lock)));
             }
@@ -48,9 +55,13 @@ fn check_locks(tables: &StateTables) -> Result<u64, String> {
 fn check_claims(tables: &StateTables) -> Result<u64, String> {
     let mut claims = BTreeSet::new();
     for (inode, file_claims) in &tables.claims {
-        let has_unknown_session = file_claims.0.keys().any(|session| !tables.sessions.contains_key(session));
+        let has_unknown_session =
+            file_claims.0.keys().any(|session| !tables.sessions.contains_key(session));
         if file_claims.0.is_empty() || has_unknown_session {
-            return Err(format!("file {inode} has {file_claims:?}, and the sessions are {:?}", tables.sessions.keys()));
+            return Err(format!(
+                "file {inode} has {file_claims:?}, and the sessions are {:?}",
+                tables.sessions.keys()
+            ));
         }
         claims.extend(file_claims.0.keys().map(|session| (*session, *inode)));
     }
@@ -62,11 +73,15 @@ fn check_claims(tables: &StateTables) -> Result<u64, String> {
     for (session, record) in &tables.sessions {
         let files = claims.range((*session, InodeId(0))..=(*session, InodeId(u64::MAX))).count();
         if files != record.files as usize {
-            return Err(format!("session {session} claims {files} files, and counts {}", record.files));
+            return Err(format!(
+                "session {session} claims {files} files, and counts {}",
+                record.files
+            ));
         }
     }
 
-    let mut held_files = tables.inodes.iter().filter(|(_, record)| matches!(record.place, InodePlace::Held(_)));
+    let mut held_files =
+        tables.inodes.iter().filter(|(_, record)| matches!(record.place, InodePlace::Held(_)));
     match held_files.find(|(inode, _)| !tables.claims.contains_key(inode)) {
         Some((inode, _)) => Err(format!("file {inode} is held, and no session claims it")),
         None => Ok(claims.len() as u64),
@@ -80,10 +95,15 @@ impl LocksExcludeEachOther {
     fn check_sessions(&mut self, tables: &StateTables) -> Result<u64, String> {
         let count = tables.sessions.len() as u64;
         if count != tables.counters.sessions {
-            return Err(format!("there are {count} sessions, and {} are counted", tables.counters.sessions));
+            return Err(format!(
+                "there are {count} sessions, and {} are counted",
+                tables.counters.sessions
+            ));
         }
 
-        if let Some(session) = tables.expired_sessions.iter().find(|session| tables.sessions.contains_key(session)) {
+        if let Some(session) =
+            tables.expired_sessions.iter().find(|session| tables.sessions.contains_key(session))
+        {
             return Err(format!("session {session} is both active and expired"));
         }
 
@@ -101,12 +121,14 @@ impl LocksExcludeEachOther {
 
 impl Invariant for LocksExcludeEachOther {
     const NAME: &'static str = "locks-exclude-each-other";
-    const STATEMENT: &'static str =
-        "No two sessions have conflicting locks. Each claim belongs to a session, and each held file is claimed.";
+    const STATEMENT: &'static str = "No two sessions have conflicting locks. Each claim belongs \
+                                     to a session, and each held file is claimed.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
-        Ok(self.check_sessions(&state.tables)? + check_claims(&state.tables)? + check_locks(&state.tables)?)
+        Ok(self.check_sessions(&state.tables)?
+            + check_claims(&state.tables)?
+            + check_locks(&state.tables)?)
     }
 }
 
@@ -136,7 +158,12 @@ mod tests {
         };
 
         state.sessions.insert(id, record);
-        state.claims.entry(FILE).or_default().0.insert(id, vec![Lock { kind, mode, range, process: 1 }]);
+        state
+            .claims
+            .entry(FILE)
+            .or_default()
+            .0
+            .insert(id, vec![Lock { kind, mode, range, process: 1 }]);
         state.claimed_by.insert((id, FILE));
         state.counters.sessions += 1;
         state.counters.next_session = state.counters.next_session.max(SessionId(id.0 + 1));
@@ -172,7 +199,9 @@ mod tests {
 
     #[test]
     fn a_held_file_is_claimed() {
-        let holds = |inode| fails(|state| state.inode_mut(inode).place = InodePlace::Held(Default::default()));
+        let holds = |inode| {
+            fails(|state| state.inode_mut(inode).place = InodePlace::Held(Default::default()))
+        };
         assert!(!holds(FILE) && holds(DELETED));
     }
 }

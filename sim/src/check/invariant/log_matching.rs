@@ -1,9 +1,10 @@
 //! If two Raft logs have one entry in common, all earlier entries are equal too.
 //!
-//! Source: Ongaro and Ousterhout (USENIX ATC 2014), figure 3 and §5.3: *Log Matching: if two logs contain an entry with
-//! the same index and term, then the logs are identical in all entries up through the given index.* As in the paper,
-//! this is checked by induction: each time an entry is found in any log, it must have the same hash and the same
-//! preceding entry. That also rules out gaps.
+//! Source: Ongaro and Ousterhout (USENIX ATC 2014), figure 3 and §5.3: *Log Matching: if two logs
+//! contain an entry with the same index and term, then the logs are identical in all entries up
+//! through the given index.* As in the paper, this is checked by induction: each time an entry is
+//! found in any log, it must have the same hash and the same preceding entry. That also rules out
+//! gaps.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::MetadataNodeView;
@@ -40,14 +41,17 @@ impl LogMatching {
             return Err(format!("in {name}'s log, {place} follows {predecessor}"));
         }
 
-        let known_entry = self.entries.entry(place).or_insert(SeenEntry { hash: entry.hash, predecessor });
+        let known_entry =
+            self.entries.entry(place).or_insert(SeenEntry { hash: entry.hash, predecessor });
         if known_entry.hash != entry.hash {
             return Err(format!("{name} has a different {place} than was seen before"));
         }
         if let (Some(expected), Some(actual)) = (known_entry.predecessor, predecessor)
             && expected != actual
         {
-            return Err(format!("in {name}'s log, {place} follows {actual}, but it was seen after {expected}"));
+            return Err(format!(
+                "in {name}'s log, {place} follows {actual}, but it was seen after {expected}"
+            ));
         }
 
         known_entry.predecessor = known_entry.predecessor.or(predecessor);
@@ -57,8 +61,8 @@ impl LogMatching {
 
 impl Invariant for LogMatching {
     const NAME: &'static str = "log-matching";
-    const STATEMENT: &'static str =
-        "Metadata logs that have the same entry at one index and term are equal in everything before it.";
+    const STATEMENT: &'static str = "Metadata logs that have the same entry at one index and term \
+                                     are equal in everything before it.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let mut facts = 0;
@@ -66,7 +70,8 @@ impl Invariant for LogMatching {
             for (position, entry) in node.entries.iter().enumerate().skip(node.first_new) {
                 let predecessor = match position.checked_sub(1) {
                     Some(previous) => node.entries.get(previous).map(|entry| entry.place),
-                    // While a snapshot is being installed there may be a gap between the purged entries and the log.
+                    // While a snapshot is being installed there may be a gap between the purged
+                    // entries and the log.
                     None => node.purged.filter(|purged| purged.index + 1 == entry.place.index),
                 };
 

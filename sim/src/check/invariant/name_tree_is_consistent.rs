@@ -1,10 +1,12 @@
 //! Names, inodes and file contents agree with each other.
 //!
-//! Each name points to an inode that lists the name. Each inode has a name or a trash item, or is held or kept. Each file has all its chunks.
+//! Each name points to an inode that lists the name. Each inode has a name or a trash item, or is
+//! held or kept. Each file has all its chunks.
 //!
-//! A directory exists only while it has entries or its `is_kept` flag is set (`core/src/meta/tree.rs`). Its record counts the entries, and
-//! stores an upper bound for the length of the paths below it. The bound decides whether the directory can be moved.
-//! If it were too low, a move could create a path that is too long.
+//! A directory exists only while it has entries or its `is_kept` flag is set
+//! (`core/src/meta/tree.rs`). Its record counts the entries, and stores an upper bound for the
+//! length of the paths below it. The bound decides whether the directory can be moved. If it were
+//! too low, a move could create a path that is too long.
 //!
 //! An unused blob keeps its chunks until they are freed. The check ignores them.
 
@@ -23,16 +25,28 @@ pub(super) struct NameTreeIsConsistent;
 
 /// Checks that directory entries, links and the inodes' link counts agree.
 ///
-/// Each entry is either its inode's first link or a row in the links table. Returns the number of entries.
+/// Each entry is either its inode's first link or a row in the links table. Returns the number of
+/// entries.
 fn check_links(tables: &StateTables) -> Result<u64, String> {
     let mut first_entries = 0;
     let mut other_entries = 0;
-    for (entries, is_directory) in [(&tables.file_entries, false), (&tables.directory_entries, true)] {
+    for (entries, is_directory) in
+        [(&tables.file_entries, false), (&tables.directory_entries, true)]
+    {
         for (key @ (directory, name), inode) in entries {
             let record = tables.inodes.get(inode);
-            let mismatch = || format!("{name:?} in directory {directory} is inode {inode}, whose record is {record:?}");
-            let has_right_type = |record: &&InodeRecord| record.directory().is_some() == is_directory;
-            let first_link = record.filter(has_right_type).and_then(InodeRecord::first_link).ok_or_else(mismatch)?;
+            let mismatch = || {
+                format!(
+                    "{name:?} in directory {directory} is inode {inode}, whose record is \
+                     {record:?}"
+                )
+            };
+            let has_right_type =
+                |record: &&InodeRecord| record.directory().is_some() == is_directory;
+            let first_link = record
+                .filter(has_right_type)
+                .and_then(InodeRecord::first_link)
+                .ok_or_else(mismatch)?;
 
             if first_link.directory == *directory && first_link.component == *name {
                 first_entries += 1;
@@ -43,7 +57,9 @@ fn check_links(tables: &StateTables) -> Result<u64, String> {
             }
 
             if is_directory && tables.file_entries.contains_key(key) {
-                return Err(format!("{name:?} in directory {directory} is both a file and a directory"));
+                return Err(format!(
+                    "{name:?} in directory {directory} is both a file and a directory"
+                ));
             }
         }
     }
@@ -52,8 +68,12 @@ fn check_links(tables: &StateTables) -> Result<u64, String> {
     let mut other_names = 0;
     for (inode, record) in &tables.inodes {
         let InodePlace::Linked { count, .. } = record.place else { continue };
-        let other_links =
-            || tables.links.range((*inode, InodeId(0), NameBytes::default())..).take_while(|link| link.0 == *inode);
+        let other_links = || {
+            tables
+                .links
+                .range((*inode, InodeId(0), NameBytes::default())..)
+                .take_while(|link| link.0 == *inode)
+        };
         let names = if count == 1 { 1 } else { 1 + other_links().count() };
         if names != count as usize {
             return Err(format!("inode {inode} has {names} names, and its record counts {count}"));
@@ -67,8 +87,8 @@ fn check_links(tables: &StateTables) -> Result<u64, String> {
     let rows = tables.links.len();
     if first_entries != named_inodes || other_entries != rows || other_names != rows {
         return Err(format!(
-            "{named_inodes} inodes have {first_entries} first names; they count {other_names} other names, which have \
-             {rows} links and {other_entries} entries"
+            "{named_inodes} inodes have {first_entries} first names; they count {other_names} \
+             other names, which have {rows} links and {other_entries} entries"
         ));
     }
 
@@ -77,7 +97,8 @@ fn check_links(tables: &StateTables) -> Result<u64, String> {
 
 /// Checks each directory's entry counts and path length bound.
 ///
-/// A directory's bound must exceed its subdirectories' bounds, which also rules out cycles. Returns the number of directories.
+/// A directory's bound must exceed its subdirectories' bounds, which also rules out cycles. Returns
+/// the number of directories.
 fn check_directories(tables: &StateTables) -> Result<u64, String> {
     // Derive each directory's state from its entries.
     let mut expected_states = BTreeMap::<InodeId, DirectoryState>::new();
@@ -87,8 +108,11 @@ fn check_directories(tables: &StateTables) -> Result<u64, String> {
         state.longest = state.longest.max(path_length(name, 0));
     }
     for ((parent, name), inode) in &tables.directory_entries {
-        let longest_below =
-            tables.inodes.get(inode).and_then(InodeRecord::directory).map_or(0, |subdirectory| subdirectory.longest);
+        let longest_below = tables
+            .inodes
+            .get(inode)
+            .and_then(InodeRecord::directory)
+            .map_or(0, |subdirectory| subdirectory.longest);
         let state = expected_states.entry(*parent).or_default();
         state.entries += 1;
         state.subdirectories += 1;
@@ -99,10 +123,12 @@ fn check_directories(tables: &StateTables) -> Result<u64, String> {
     let mut directories = 0;
     for (inode, record) in &tables.inodes {
         let Some(state) = record.directory() else { continue };
-        let DirectoryState { entries, subdirectories, longest, .. } = expected_states.remove(inode).unwrap_or_default();
+        let DirectoryState { entries, subdirectories, longest, .. } =
+            expected_states.remove(inode).unwrap_or_default();
         if (entries, subdirectories) != (state.entries, state.subdirectories) {
             return Err(format!(
-                "directory {inode} has {entries} entries, {subdirectories} of them directories: {state:?}"
+                "directory {inode} has {entries} entries, {subdirectories} of them directories: \
+                 {state:?}"
             ));
         }
 
@@ -113,8 +139,11 @@ fn check_directories(tables: &StateTables) -> Result<u64, String> {
             ));
         }
 
-        let can_exist =
-            if matches!(record.place, InodePlace::Trash(_)) { entries == 0 } else { entries > 0 || state.is_kept };
+        let can_exist = if matches!(record.place, InodePlace::Trash(_)) {
+            entries == 0
+        } else {
+            entries > 0 || state.is_kept
+        };
         if !can_exist {
             return Err(format!("directory {inode} is {state:?} at {:?}", record.place));
         }
@@ -122,14 +151,17 @@ fn check_directories(tables: &StateTables) -> Result<u64, String> {
     }
 
     match expected_states.keys().next() {
-        Some(directory) => Err(format!("there are names in directory {directory}, which does not exist")),
+        Some(directory) => {
+            Err(format!("there are names in directory {directory}, which does not exist"))
+        }
         None => Ok(directories),
     }
 }
 
 /// Returns the length of `name/subpath`, or of `name` alone if the subpath is empty.
 fn path_length(name: &[u8], subpath_length: u16) -> u16 {
-    u16::try_from(name.len() + usize::from(subpath_length > 0) + usize::from(subpath_length)).unwrap_or(u16::MAX)
+    u16::try_from(name.len() + usize::from(subpath_length > 0) + usize::from(subpath_length))
+        .unwrap_or(u16::MAX)
 }
 
 /// Checks that each deleted inode and each old version has a trash item.
@@ -139,13 +171,18 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
     let item = |key| tables.trash.get(key).map(|record| record.item);
 
     for (inode, record) in &tables.inodes {
-        let target =
-            if record.directory().is_some() { EntryTarget::Directory(*inode) } else { EntryTarget::File(*inode) };
+        let target = if record.directory().is_some() {
+            EntryTarget::Directory(*inode)
+        } else {
+            EntryTarget::File(*inode)
+        };
         let is_valid_place = match &record.place {
             InodePlace::Root => target == EntryTarget::Directory(InodeId::ROOT),
             InodePlace::Held(_) | InodePlace::Kept(_) => record.directory().is_none(),
             InodePlace::Linked { .. } => *inode != InodeId::ROOT,
-            InodePlace::Trash(key) => *inode != InodeId::ROOT && item(key) == Some(TrashItem::Entry(target)),
+            InodePlace::Trash(key) => {
+                *inode != InodeId::ROOT && item(key) == Some(TrashItem::Entry(target))
+            }
         };
         if !is_valid_place {
             return Err(format!("inode {inode} cannot be at {:?}", record.place));
@@ -154,16 +191,24 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
 
     for (id, old) in &tables.old_versions {
         let current = tables.inodes.get(&id.inode).and_then(InodeRecord::version);
-        let is_older = id.created == old.version.created && current.is_none_or(|current| current.created > id.created);
+        let is_older = id.created == old.version.created
+            && current.is_none_or(|current| current.created > id.created);
         if !is_older || item(&old.trash) != Some(TrashItem::Version(*id)) {
-            return Err(format!("{id:?} is {old:?}, with the item {:?}; its file has {current:?}", item(&old.trash)));
+            return Err(format!(
+                "{id:?} is {old:?}, with the item {:?}; its file has {current:?}",
+                item(&old.trash)
+            ));
         }
     }
 
     // A name's trash item may outlive its inode, but a version's item must not outlive the version.
-    let items = tables.trash.values().filter(|record| matches!(record.item, TrashItem::Version(_))).count();
+    let items =
+        tables.trash.values().filter(|record| matches!(record.item, TrashItem::Version(_))).count();
     if items != tables.old_versions.len() {
-        return Err(format!("{} old versions have {items} items in the trash", tables.old_versions.len()));
+        return Err(format!(
+            "{} old versions have {items} items in the trash",
+            tables.old_versions.len()
+        ));
     }
 
     Ok(tables.trash.len() as u64)
@@ -171,12 +216,20 @@ fn check_trash(tables: &StateTables) -> Result<u64, String> {
 
 impl Invariant for NameTreeIsConsistent {
     const NAME: &'static str = "name-tree-is-consistent";
-    const STATEMENT: &'static str = "Each name points to an inode that lists it, and each inode has a name, is in the \
-        trash, or is held or kept. Each version is complete, and is a recorded user of exactly its blobs.";
+    const STATEMENT: &'static str = "Each name points to an inode that lists it, and each inode \
+                                     has a name, is in the trash, or is held or kept. Each \
+                                     version is complete, and is a recorded user of exactly its \
+                                     blobs.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
-        let checks = [check_links, check_directories, check_trash, content::check_versions, content::check_blobs];
+        let checks = [
+            check_links,
+            check_directories,
+            check_trash,
+            content::check_versions,
+            content::check_blobs,
+        ];
         checks.iter().map(|check| check(&state.tables)).sum()
     }
 }

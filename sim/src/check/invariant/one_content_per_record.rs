@@ -1,9 +1,10 @@
 //! All replicas of a chunk with the same epoch have the same content.
 //!
-//! The epoch numbers a chunk's placements, which are its assignments to nodes. A node keeps at most one record per blob,
-//! chunk index and epoch, and refuses different bytes for it. The metadata accepts only reports from the current epoch.
-//! Otherwise data from a replaced primary, an earlier upload attempt or a late retry could mix, and a reader
-//! would get different bytes from different nodes.
+//! The epoch numbers a chunk's placements, which are its assignments to nodes. A node keeps at most
+//! one record per blob, chunk index and epoch, and refuses different bytes for it. The metadata
+//! accepts only reports from the current epoch. Otherwise data from a replaced primary, an earlier
+//! upload attempt or a late retry could mix, and a reader would get different bytes from different
+//! nodes.
 //!
 //! Only intact durable records are compared, because others were never acknowledged.
 
@@ -31,8 +32,8 @@ impl OneContentPerRecord {
 
 impl Invariant for OneContentPerRecord {
     const NAME: &'static str = "one-content-per-record";
-    const STATEMENT: &'static str =
-        "All stores and the metadata always agree on the content for a blob, chunk index and epoch.";
+    const STATEMENT: &'static str = "All stores and the metadata always agree on the content for \
+                                     a blob, chunk index and epoch.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let mut facts = 0;
@@ -44,7 +45,8 @@ impl Invariant for OneContentPerRecord {
             }
         }
 
-        for chunk_info in evidence.view.newest_state.iter().flat_map(|state| state.chunks.values()) {
+        for chunk_info in evidence.view.newest_state.iter().flat_map(|state| state.chunks.values())
+        {
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
             self.compare(key, chunk_info.checksum, "the metadata nodes")?;
             facts += 1;
@@ -71,7 +73,8 @@ mod tests {
         test.set_storage(2, &[]);
         assert!(invariant.check(&test.evidence()).is_ok());
 
-        // Only a record with another epoch may have another content, even after the first records are gone.
+        // Only a record with another epoch may have another content, even after the first records
+        // are gone.
         test.set_storage(3, &[record(1, 0, 2, 8)]);
         assert!(invariant.check(&test.evidence()).is_ok());
         test.set_storage(3, &[record(1, 0, 1, 8)]);

@@ -15,7 +15,8 @@ pub(super) struct QuarantinedChunksAreKept {
 
 impl Invariant for QuarantinedChunksAreKept {
     const NAME: &'static str = "quarantined-chunks-are-kept";
-    const STATEMENT: &'static str = "No node deletes a chunk that may belong to another history of the metadata.";
+    const STATEMENT: &'static str =
+        "No node deletes a chunk that may belong to another history of the metadata.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
@@ -27,7 +28,9 @@ impl Invariant for QuarantinedChunksAreKept {
         let mut replicas = BTreeSet::new();
         for (id, node) in &evidence.view.storage {
             for record in node.records.values() {
-                if record.whole().is_some() && state.tables.is_quarantined(record.key.chunk.blob.number) {
+                if record.whole().is_some()
+                    && state.tables.is_quarantined(record.key.chunk.blob.number)
+                {
                     replicas.insert((*id, record.key));
                 }
             }

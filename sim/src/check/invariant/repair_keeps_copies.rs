@@ -1,11 +1,12 @@
 //! Repair never reduces the number of replicas of a chunk.
 //!
-//! Repair replaces a replica in one log entry, which removes the old replica from the metadata and adds the new one.
-//! Otherwise the metadata removes a replica only if its node reports it as damaged. So between two moments, a chunk loses
-//! only replicas that the simulator destroyed and replicas on a replaced store, unless enough replicas are left.
+//! Repair replaces a replica in one log entry, which removes the old replica from the metadata and
+//! adds the new one. Otherwise the metadata removes a replica only if its node reports it as
+//! damaged. So between two moments, a chunk loses only replicas that the simulator destroyed and
+//! replicas on a replaced store, unless enough replicas are left.
 //!
-//! The check compares the replicas in the newest metadata state at two moments, for chunks with the same epoch. It does
-//! not see changes that were undone in between.
+//! The check compares the replicas in the newest metadata state at two moments, for chunks with the
+//! same epoch. It does not see changes that were undone in between.
 
 use super::{Evidence, Invariant};
 use dfs_core::id::{Incarnation, NodeId, StoreId};
@@ -37,13 +38,17 @@ struct ChunkReplicas {
 
 impl Invariant for RepairKeepsCopies {
     const NAME: &'static str = "repair-keeps-copies";
-    const STATEMENT: &'static str =
-        "The metadata drops a replica only if a fault destroyed it, or the chunk has more than it needs.";
+    const STATEMENT: &'static str = "The metadata drops a replica only if a fault destroyed it, \
+                                     or the chunk has more than it needs.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
-        let stores: BTreeMap<NodeId, (StoreId, u32)> =
-            state.tables.nodes.values().map(|node| (node.node, (node.store, node.generation))).collect();
+        let stores: BTreeMap<NodeId, (StoreId, u32)> = state
+            .tables
+            .nodes
+            .values()
+            .map(|node| (node.node, (node.store, node.generation)))
+            .collect();
         let incarnations: BTreeMap<NodeId, Incarnation> =
             state.tables.nodes.values().map(|node| (node.node, node.incarnation)).collect();
 
@@ -53,23 +58,33 @@ impl Invariant for RepairKeepsCopies {
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
             let holders: BTreeSet<NodeId> = chunk_info.holders.iter().copied().collect();
             let replication = state.copies_wanted(key.chunk).unwrap_or(REPLICATION);
-            let target_count = if state.is_coded(key.chunk) { replication.min(1) } else { replication };
+            let target_count =
+                if state.is_coded(key.chunk) { replication.min(1) } else { replication };
             let destroyed_count = destroyed.count(&key);
 
             if let Some(old) = self.chunks.get(&key) {
-                // A node lost its old replica if it has a new store, or restarted without the replica. That counts as a loss even if the node has
-                // received a new replica since then.
+                // A node lost its old replica if it has a new store, or restarted without the
+                // replica. That counts as a loss even if the node has received a new replica since
+                // then.
                 let has_lost_replica = |node: &&NodeId| {
                     let has_new_store = self.stores.get(node) != stores.get(node);
                     let has_restarted = self.incarnations.get(node) != incarnations.get(node);
-                    has_new_store || ((has_restarted || !holders.contains(node)) && destroyed.contains(**node, &key))
+                    has_new_store
+                        || ((has_restarted || !holders.contains(node))
+                            && destroyed.contains(**node, &key))
                 };
                 let holder_losses = old.holders.iter().filter(has_lost_replica).count();
 
-                // Since the last check, a replica may also have moved to another node and been destroyed there.
-                let other_nodes = stores.keys().filter(|node| !old.holders.contains(node) && !holders.contains(node));
+                // Since the last check, a replica may also have moved to another node and been
+                // destroyed there.
+                let other_nodes = stores
+                    .keys()
+                    .filter(|node| !old.holders.contains(node) && !holders.contains(node));
                 let new_losses = destroyed_count.saturating_sub(old.destroyed_count);
-                let other_losses = other_nodes.filter(|node| destroyed.contains(**node, &key)).count().min(new_losses);
+                let other_losses = other_nodes
+                    .filter(|node| destroyed.contains(**node, &key))
+                    .count()
+                    .min(new_losses);
 
                 let replicas_min = old.holders.len().min(target_count).min(old.target_count);
                 if holders.len() + holder_losses + other_losses < replicas_min {
@@ -114,7 +129,9 @@ mod tests {
 
     #[test]
     fn a_replaced_store_loses_its_copies() {
-        for (new_holders, store, holds) in [(&[1, 2][..], 8, true), (&[1, 3], 8, true), (&[1, 2], 7, false)] {
+        for (new_holders, store, holds) in
+            [(&[1, 2][..], 8, true), (&[1, 3], 8, true), (&[1, 2], 7, false)]
+        {
             let mut invariant = RepairKeepsCopies::default();
             let mut test = TestEvidence::new();
             test.set_chunks(&[(key(1, 0, 1), 7, &[1, 2, 3])]);
@@ -136,10 +153,16 @@ mod tests {
             test.set_store(3, 7);
             assert!(invariant.check(&test.evidence()).is_ok());
 
-            test.destroyed.record(NodeId(3), &WholeRecords::from([(key(1, 0, 1), digest(7))]), &WholeRecords::new());
+            test.destroyed.record(
+                NodeId(3),
+                &WholeRecords::from([(key(1, 0, 1), digest(7))]),
+                &WholeRecords::new(),
+            );
             test.set_chunks(&[(key(1, 0, 1), 7, &[1, 3])]);
             test.set_store(3, 7);
-            test.change_tables(|tables| tables.nodes.get_mut(&NodeId(3)).unwrap().incarnation.0 += restarts);
+            test.change_tables(|tables| {
+                tables.nodes.get_mut(&NodeId(3)).unwrap().incarnation.0 += restarts
+            });
             assert_eq!(invariant.check(&test.evidence()).is_ok(), restarts == 1);
         }
     }

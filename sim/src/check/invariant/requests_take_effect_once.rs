@@ -1,19 +1,24 @@
 //! A user's request takes effect only once, however often the client repeats it.
 //!
-//! Repeated requests to create or allocate an upload have no further effect, because they carry a nonce, a blob number and an epoch.
-//! Commits, deletions, moves, links and administrative requests carry a request id, and the metadata keeps the reply for a while. All
-//! commits of one write have the same id, even if they differ. If a request were executed again, it would get a new reply. So kept
-//! replies must not change, and every revision, deletion and further name of a file must have a reply of its own.
+//! Repeated requests to create or allocate an upload have no further effect, because they carry a
+//! nonce, a blob number and an epoch. Commits, deletions, moves, links and administrative requests
+//! carry a request id, and the metadata keeps the reply for a while. All commits of one write have
+//! the same id, even if they differ. If a request were executed again, it would get a new reply. So
+//! kept replies must not change, and every revision, deletion and further name of a file must have
+//! a reply of its own.
 //!
-//! The metadata drops replies when they are old or too numerous, and records the time up to which it has dropped them.
-//! The check ignores requests before that time, and changes to directories. It also ignores deletions in versioned buckets:
-//! they name a version, so repeating one has no effect, and lifecycle rules delete without a request.
+//! The metadata drops replies when they are old or too numerous, and records the time up to which
+//! it has dropped them. The check ignores requests before that time, and changes to directories. It
+//! also ignores deletions in versioned buckets: they name a version, so repeating one has no
+//! effect, and lifecycle rules delete without a request.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
 use dfs_core::id::{BlobNumber, CommitNumber, InodeId, RequestId, Revision, UploadNonce};
 use dfs_core::meta::Outcome;
-use dfs_core::meta::inspect::{BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem, VersionRecord};
+use dfs_core::meta::inspect::{
+    BlobState, Counters, EntryTarget, InodeRecord, RequestRecord, TrashItem, VersionRecord,
+};
 use dfs_core::name::NameBytes;
 use dfs_core::time::{ClusterTime, FileTime};
 use dfs_core::wire::metadata::{Committed, ListEntry, MovedName, ReferenceFate, RemovalReason};
@@ -62,17 +67,21 @@ impl NewReplies {
     fn add(&mut self, at: ClusterTime, outcome: Outcome) -> Option<Effect> {
         match outcome {
             // A merge, or a commit that changes no bytes, creates no new revision.
-            Outcome::CheckedCommit(Committed { file, previous, .. }) if previous != Some(file.revision()) => {
+            Outcome::CheckedCommit(Committed { file, previous, .. })
+                if previous != Some(file.revision()) =>
+            {
                 return Some(Effect::Commit(file.revision()));
             }
             Outcome::DeleteFile(file) => {
                 self.deletions.push((at, Some(file.inode)));
                 return Some(Effect::Deletion(file.inode, file.changed));
             }
-            Outcome::DeleteFiles(results) => {
-                self.deletions.extend(results.iter().filter(|was_deleted| **was_deleted).map(|_| (at, None)))
+            Outcome::DeleteFiles(results) => self
+                .deletions
+                .extend(results.iter().filter(|was_deleted| **was_deleted).map(|_| (at, None))),
+            Outcome::DeleteObjects(results) => {
+                self.deletions.extend(results.iter().flatten().map(|_| (at, None)))
             }
-            Outcome::DeleteObjects(results) => self.deletions.extend(results.iter().flatten().map(|_| (at, None))),
             Outcome::AbandonReference(result) if result.fate == ReferenceFate::Deleted => {
                 self.deletions.push((at, Some(result.place.inode)));
             }
@@ -105,46 +114,73 @@ impl RequestsTakeEffectOnce {
                 Entry::Occupied(entry) => {
                     let old_reply = (entry.get().at, entry.get().outcome());
                     let new_reply = (record.at, record.outcome());
-                    return Err(format!("the reply to request {request} was {old_reply:?}, and is {new_reply:?}"));
+                    return Err(format!(
+                        "the reply to request {request} was {old_reply:?}, and is {new_reply:?}"
+                    ));
                 }
             };
             self.executed.insert((record.at, *request));
 
-            let outcome = record.outcome().ok_or_else(|| format!("the reply to request {request} is damaged"))?;
+            let outcome = record
+                .outcome()
+                .ok_or_else(|| format!("the reply to request {request} is damaged"))?;
             if let Some(effect) = new_replies.add(record.at, outcome)
                 && let Some(other) = self.causes.insert(effect, *request)
             {
-                return Err(format!("{effect:?} was caused by request {other}, and again by {request}"));
+                return Err(format!(
+                    "{effect:?} was caused by request {other}, and again by {request}"
+                ));
             }
         }
 
-        let mut recent_requests = self.executed.range((tables.counters.forgotten_before, RequestId(0))..);
+        let mut recent_requests =
+            self.executed.range((tables.counters.forgotten_before, RequestId(0))..);
         match recent_requests.find(|(_, request)| !tables.requests.contains_key(request)) {
-            Some((at, request)) => {
-                Err(format!("the reply to request {request} from {} ms was dropped too early", at.0))
-            }
+            Some((at, request)) => Err(format!(
+                "the reply to request {request} from {} ms was dropped too early",
+                at.0
+            )),
             None => Ok(new_replies),
         }
     }
 
     /// Checks that each file deletion since the last check has its own reply, at the same time.
-    fn check_deletions(&self, tables: &StateTables, new_replies: &mut NewReplies) -> Result<(), String> {
-        for (key, record) in tables.trash.iter().filter(|(key, _)| key.number >= self.counters.next_trash) {
+    fn check_deletions(
+        &self,
+        tables: &StateTables,
+        new_replies: &mut NewReplies,
+    ) -> Result<(), String> {
+        for (key, record) in
+            tables.trash.iter().filter(|(key, _)| key.number >= self.counters.next_trash)
+        {
             let TrashItem::Entry(EntryTarget::File(file)) = record.item else { continue };
-            let is_versioned = tables.objects.versioned().any(|bucket| record.marked.0.contains(&bucket.directory));
-            let is_deletion = record.origin.as_ref().is_some_and(|origin| origin.reason == RemovalReason::Deleted);
+            let is_versioned = tables
+                .objects
+                .versioned()
+                .any(|bucket| record.marked.0.contains(&bucket.directory));
+            let is_deletion = record
+                .origin
+                .as_ref()
+                .is_some_and(|origin| origin.reason == RemovalReason::Deleted);
             if is_versioned || !is_deletion {
                 continue;
             }
 
             // Use up a reply that names the file, or else a reply to a batch deletion.
-            let find_reply = |inode| new_replies.deletions.iter().position(|deletion| *deletion == (key.at, inode));
+            let find_reply = |inode| {
+                new_replies.deletions.iter().position(|deletion| *deletion == (key.at, inode))
+            };
             match find_reply(Some(file)).or_else(|| find_reply(None)) {
                 Some(index) => {
                     new_replies.deletions.swap_remove(index);
                 }
                 None if key.at < tables.counters.forgotten_before => {}
-                None => return Err(format!("file {file} was deleted at {} ms, and there is no such reply", key.at.0)),
+                None => {
+                    return Err(format!(
+                        "file {file} was deleted at {} ms, and there is no such reply",
+                        key.at.0
+                    ));
+                }
             }
         }
 
@@ -152,22 +188,32 @@ impl RequestsTakeEffectOnce {
     }
 
     /// Checks that each revision since the last check has a reply.
-    fn check_commits(&self, tables: &StateTables, new_replies: &mut NewReplies) -> Result<(), String> {
+    fn check_commits(
+        &self,
+        tables: &StateTables,
+        new_replies: &mut NewReplies,
+    ) -> Result<(), String> {
         let is_new = |commit: &CommitNumber| *commit >= self.counters.next_commit;
         for version in tables.versions().filter(|version| is_new(&version.record.commit)) {
-            // Match a completed multipart upload by time, because its reply does not name the revision.
+            // Match a completed multipart upload by time, because its reply does not name the
+            // revision.
             if version.record.object.as_ref().is_some_and(|object| object.upload.is_some())
-                && let Some(index) = new_replies.completions.iter().position(|at| *at == version.record.stored_at)
+                && let Some(index) =
+                    new_replies.completions.iter().position(|at| *at == version.record.stored_at)
             {
                 new_replies.completions.swap_remove(index);
                 continue;
             }
 
             let commits = tables.changes_of(version.id).map(|change| change.before);
-            for commit in commits.chain([version.record.created, version.record.commit]).filter(is_new) {
+            for commit in
+                commits.chain([version.record.created, version.record.commit]).filter(is_new)
+            {
                 let revision = Revision { inode: version.id.inode, commit };
                 if !self.causes.contains_key(&Effect::Commit(revision)) {
-                    return Err(format!("revision {revision} exists, and there is no reply to its commit"));
+                    return Err(format!(
+                        "revision {revision} exists, and there is no reply to its commit"
+                    ));
                 }
             }
         }
@@ -178,28 +224,44 @@ impl RequestsTakeEffectOnce {
     /// Checks that each new name of a known file has a reply to a move or a link.
     ///
     /// `replies` is `None` if some may have been dropped. Then this only records the current names.
-    fn check_names(&mut self, tables: &StateTables, replies: Option<&NewReplies>) -> Result<(), String> {
+    fn check_names(
+        &mut self,
+        tables: &StateTables,
+        replies: Option<&NewReplies>,
+    ) -> Result<(), String> {
         self.names.retain(|file, _| tables.inodes.contains_key(file));
 
-        // Skip versioned objects: an older version gets its name back when the newer ones are deleted.
-        let is_plain = |version: &VersionRecord| version.object.as_ref().is_none_or(|object| !object.has_id);
-        for (file, record) in tables.inodes.iter().filter(|(_, record)| record.version().is_some_and(is_plain)) {
+        // Skip versioned objects: an older version gets its name back when the newer ones are
+        // deleted.
+        let is_plain =
+            |version: &VersionRecord| version.object.as_ref().is_none_or(|object| !object.has_id);
+        for (file, record) in
+            tables.inodes.iter().filter(|(_, record)| record.version().is_some_and(is_plain))
+        {
             let names: Vec<_> = names_of(tables, *file, record).collect();
 
             if let Some(old_names) = self.names.get(file) {
-                let old_names: Vec<_> = old_names.iter().map(|(directory, name)| (*directory, name)).collect();
+                let old_names: Vec<_> =
+                    old_names.iter().map(|(directory, name)| (*directory, name)).collect();
                 if names == old_names {
                     continue;
                 }
 
                 for &(_, name) in names.iter().filter(|link| !old_names.contains(link)) {
-                    if replies.is_some_and(|replies| !replies.names.contains(&(*file, name.clone()))) {
-                        return Err(format!("file {file} got the name {name:?}, but no reply reports that"));
+                    if replies
+                        .is_some_and(|replies| !replies.names.contains(&(*file, name.clone())))
+                    {
+                        return Err(format!(
+                            "file {file} got the name {name:?}, but no reply reports that"
+                        ));
                     }
                 }
             }
 
-            self.names.insert(*file, names.into_iter().map(|(directory, name)| (directory, name.clone())).collect());
+            self.names.insert(
+                *file,
+                names.into_iter().map(|(directory, name)| (directory, name.clone())).collect(),
+            );
         }
 
         Ok(())
@@ -207,11 +269,15 @@ impl RequestsTakeEffectOnce {
 
     /// Checks that no upload has stored two blobs.
     fn check_uploads(&mut self, tables: &StateTables) -> Result<(), String> {
-        let open_blobs = tables.uploads.iter().map(|(nonce, upload)| (upload.blob, *nonce)).collect();
+        let open_blobs =
+            tables.uploads.iter().map(|(nonce, upload)| (upload.blob, *nonce)).collect();
         let old_open_blobs = std::mem::replace(&mut self.open_blobs, open_blobs);
 
         for (blob, nonce) in old_open_blobs {
-            if tables.blobs.get(&blob).is_some_and(|record| matches!(record.state, BlobState::Stored { .. }))
+            if tables
+                .blobs
+                .get(&blob)
+                .is_some_and(|record| matches!(record.state, BlobState::Stored { .. }))
                 && let Some(other) = self.stored_blobs.insert(nonce, blob)
             {
                 return Err(format!("one upload has stored both blob {other} and blob {blob}"));
@@ -239,7 +305,8 @@ fn names_of<'t>(
 
 impl Invariant for RequestsTakeEffectOnce {
     const NAME: &'static str = "requests-take-effect-once";
-    const STATEMENT: &'static str = "A user's request takes effect once, and its stored reply never changes.";
+    const STATEMENT: &'static str =
+        "A user's request takes effect once, and its stored reply never changes.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
@@ -284,15 +351,21 @@ mod tests {
     /// Like [`fails`], but first adds replies with these outcomes at 2,000 ms.
     fn fails_with<R>(outcomes: &[Outcome], change: impl FnOnce(&mut StateTables) -> R) -> bool {
         fails(|state| {
-            state.requests.extend((10..).zip(outcomes).map(|(id, outcome)| (RequestId(id), reply(2_000, outcome))));
+            state.requests.extend(
+                (10..).zip(outcomes).map(|(id, outcome)| (RequestId(id), reply(2_000, outcome))),
+            );
             change(state)
         })
     }
 
     #[test]
     fn a_kept_reply_never_changes() {
-        assert!(fails(|state| state.requests.get_mut(&RequestId(4)).unwrap().at = ClusterTime(1_500)));
-        assert!(fails(|state| state.requests.insert(RequestId(3), reply(1_000, &committed(FILE, 4)))));
+        assert!(fails(
+            |state| state.requests.get_mut(&RequestId(4)).unwrap().at = ClusterTime(1_500)
+        ));
+        assert!(fails(|state| state
+            .requests
+            .insert(RequestId(3), reply(1_000, &committed(FILE, 4)))));
         assert!(fails(|state| state.requests.clear()));
         assert!(!fails(|state| {
             state.requests.clear();
@@ -323,7 +396,9 @@ mod tests {
             state.change(FILE, 5, &[extent(2..100, 1, 2, 3)], &[]);
         };
         assert!(!fails_with(&[committed(FILE, 4), committed(FILE, 5)], edits));
-        assert!(fails_with(&[committed(FILE, 4)], edits) && fails_with(&[committed(FILE, 5)], edits));
+        assert!(
+            fails_with(&[committed(FILE, 4)], edits) && fails_with(&[committed(FILE, 5)], edits)
+        );
     }
 
     #[test]
@@ -335,7 +410,10 @@ mod tests {
                     ..state.trash[&trash_key(0)].clone()
                 };
                 for number in 2..2 + count {
-                    state.trash.insert(TrashKey { at: ClusterTime(at), number, ..trash_key(0) }, record.clone());
+                    state.trash.insert(
+                        TrashKey { at: ClusterTime(at), number, ..trash_key(0) },
+                        record.clone(),
+                    );
                 }
             }
         };
@@ -349,11 +427,16 @@ mod tests {
 
     #[test]
     fn moves_and_links_need_a_reply() {
-        let named = |inode| move |state: &mut StateTables| state.inode_mut(inode).place = linked(DIRECTORY, "new");
+        let named = |inode| {
+            move |state: &mut StateTables| state.inode_mut(inode).place = linked(DIRECTORY, "new")
+        };
         let moved = |name| [Outcome::MoveName(MovedName::File(info(FILE, name, 3)))];
         assert!(!fails_with(&moved("d/new"), named(FILE)));
         assert!(fails_with(&[], named(FILE)) && fails_with(&moved("d/other"), named(FILE)));
-        assert!(!fails_with(&[Outcome::MakeLink(ListEntry::File(info(DELETED, "d/new", 2)))], named(DELETED)));
+        assert!(!fails_with(
+            &[Outcome::MakeLink(ListEntry::File(info(DELETED, "d/new", 2)))],
+            named(DELETED)
+        ));
         assert!(fails_with(&moved("d/new"), named(DELETED)));
     }
 
@@ -366,7 +449,8 @@ mod tests {
 
         test.change_tables(|state| {
             state.blobs.insert(BlobNumber(2), stored_blob());
-            let duplicate = UploadRecord { blob: BlobNumber(9), ..state.uploads[&UploadNonce(2)].clone() };
+            let duplicate =
+                UploadRecord { blob: BlobNumber(9), ..state.uploads[&UploadNonce(2)].clone() };
             state.uploads.insert(UploadNonce(2), duplicate);
         });
         assert!(invariant.check(&test.evidence()).is_ok(), "a late duplicate may open an upload");

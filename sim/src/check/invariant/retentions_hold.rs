@@ -1,6 +1,7 @@
 //! A version under a compliance-mode retention does not change until the retention ends.
 //!
-//! The check uses only cluster time, which a wrong wall clock cannot advance. Because it reads the tables, it covers changes through any interface.
+//! The check uses only cluster time, which a wrong wall clock cannot advance. Because it reads the
+//! tables, it covers changes through any interface.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
@@ -35,7 +36,11 @@ impl RetainedFile {
         }
 
         let object = version.object.as_ref()?;
-        let until = object.lock.retention.filter(|retention| retention.mode == RetentionMode::Compliance)?.until;
+        let until = object
+            .lock
+            .retention
+            .filter(|retention| retention.mode == RetentionMode::Compliance)?
+            .until;
         let (set_at, duration_ms) = object.retained;
         let ends = ClusterTime(set_at.0.saturating_add(duration_ms));
 
@@ -51,13 +56,22 @@ impl RetainedFile {
 
 impl RetentionsHold {
     fn check_tables(&mut self, tables: &StateTables) -> Result<u64, String> {
-        let files = tables.inodes.iter().filter_map(|(id, record)| Some((*id, RetainedFile::of(record)?))).collect();
+        let files = tables
+            .inodes
+            .iter()
+            .filter_map(|(id, record)| Some((*id, RetainedFile::of(record)?)))
+            .collect();
         let old_files = std::mem::replace(&mut self.files, files);
 
         for (id, old_file) in &old_files {
             let is_still_retained = tables.counters.time < old_file.ends;
-            if is_still_retained && !self.files.get(id).is_some_and(|file| file.can_follow(old_file)) {
-                return Err(format!("file {id} was {old_file:?}, and is {:?}", tables.inodes.get(id)));
+            if is_still_retained
+                && !self.files.get(id).is_some_and(|file| file.can_follow(old_file))
+            {
+                return Err(format!(
+                    "file {id} was {old_file:?}, and is {:?}",
+                    tables.inodes.get(id)
+                ));
             }
         }
 
@@ -67,8 +81,8 @@ impl RetentionsHold {
 
 impl Invariant for RetentionsHold {
     const NAME: &'static str = "retentions-hold";
-    const STATEMENT: &'static str =
-        "A version under a compliance retention is not deleted, and keeps its bytes, replicas and retention.";
+    const STATEMENT: &'static str = "A version under a compliance retention is not deleted, and \
+                                     keeps its bytes, replicas and retention.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         evidence.view.newest_state.as_ref().map_or(Ok(0), |state| self.check_tables(&state.tables))
@@ -86,7 +100,8 @@ mod tests {
         let mut invariant = RetentionsHold::default();
         let mut state = consistent();
         let object = state.version_mut(FILE).object.get_or_insert_default();
-        object.lock.retention = Some(ObjectRetention { mode: RetentionMode::Compliance, until: WallTime(1) });
+        object.lock.retention =
+            Some(ObjectRetention { mode: RetentionMode::Compliance, until: WallTime(1) });
         object.retained = (ClusterTime(1_000), 4_000);
         invariant.check_tables(&state).unwrap();
 
@@ -99,7 +114,15 @@ mod tests {
         assert!(!fails(|state| state.inode_mut(FILE).place = InodePlace::Kept(Default::default())));
         assert!(fails(|state| state.inode_mut(FILE).place = InodePlace::Trash(trash_key(2))));
         assert!(fails(|state| state.version_mut(FILE).commit.0 += 1));
-        assert!(fails(|state| state.version_mut(FILE).object.get_or_insert_default().retained.1 -= 1));
-        assert!(!fails(|state| (state.inodes.remove(&FILE), state.counters.time = ClusterTime(5_000))));
+        assert!(fails(|state| state
+            .version_mut(FILE)
+            .object
+            .get_or_insert_default()
+            .retained
+            .1 -= 1));
+        assert!(!fails(|state| (
+            state.inodes.remove(&FILE),
+            state.counters.time = ClusterTime(5_000)
+        )));
     }
 }

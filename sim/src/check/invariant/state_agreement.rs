@@ -1,9 +1,10 @@
 //! The same Raft log gives the same state on every metadata node.
 //!
-//! Source: *State Machine Safety* of Ongaro and Ousterhout (USENIX ATC 2014), figure 3, and §2: *each state machine
-//! processes the same sequence of commands [and] produces the same sequence of outputs*. The check finds code that
-//! applies log entries differently on each node because it uses a clock, a random number or the order of a hash map. It
-//! also finds incomplete snapshots, and batches whose effect differs from applying their entries one by one.
+//! Source: *State Machine Safety* of Ongaro and Ousterhout (USENIX ATC 2014), figure 3, and §2:
+//! *each state machine processes the same sequence of commands [and] produces the same sequence of
+//! outputs*. The check finds code that applies log entries differently on each node because it uses
+//! a clock, a random number or the order of a hash map. It also finds incomplete snapshots, and
+//! batches whose effect differs from applying their entries one by one.
 
 use super::{Evidence, Invariant};
 use dfs_core::checksum::Digest;
@@ -18,16 +19,21 @@ pub(super) struct StateAgreement {
 
 impl Invariant for StateAgreement {
     const NAME: &'static str = "state-agreement";
-    const STATEMENT: &'static str = "Metadata states that have applied the same entry are equal, byte for byte.";
+    const STATEMENT: &'static str =
+        "Metadata states that have applied the same entry are equal, byte for byte.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let mut facts = 0;
         for node in evidence.view.metadata.values() {
             let (Some(applied), Some(hash)) = (node.applied, node.state_hash) else { continue };
 
-            let (first_hash, first_node) = self.states.entry(applied).or_insert_with(|| (hash, node.name.clone()));
+            let (first_hash, first_node) =
+                self.states.entry(applied).or_insert_with(|| (hash, node.name.clone()));
             if *first_hash != hash {
-                return Err(format!("the states of {} and {first_node} differ after {applied}", node.name));
+                return Err(format!(
+                    "the states of {} and {first_node} differ after {applied}",
+                    node.name
+                ));
             }
             facts += 1;
         }

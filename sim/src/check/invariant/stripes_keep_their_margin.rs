@@ -1,8 +1,9 @@
 //! Erasure-coded data always survives the loss of any two disks or one host.
 //!
-//! Erasure coding deletes replicas on purpose, and must keep this margin after each deletion. The check tries every such failure on the durable
-//! records, and shares no code with the margin calculation in `dfs_core`. Replicas that the
-//! simulator destroyed count as present, because repair is responsible for replacing them.
+//! Erasure coding deletes replicas on purpose, and must keep this margin after each deletion. The
+//! check tries every such failure on the durable records, and shares no code with the margin
+//! calculation in `dfs_core`. Replicas that the simulator destroyed count as present, because
+//! repair is responsible for replacing them.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::{ClusterView, FIRST_PARITY_CHUNK, FIRST_PARITY_GROUP, NewestState};
@@ -21,18 +22,20 @@ pub(super) struct StripesKeepTheirMargin;
 
 impl Invariant for StripesKeepTheirMargin {
     const NAME: &'static str = "stripes-keep-their-margin";
-    const STATEMENT: &'static str =
-        "Each chunk with parity survives the loss of any two disks or one host, or is still replicated.";
+    const STATEMENT: &'static str = "Each chunk with parity survives the loss of any two disks or \
+                                     one host, or is still replicated.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
-        check_stripes(evidence.view, 1, &|node, key, is_whole| is_whole || evidence.truth.destroyed.contains(node, key))
+        check_stripes(evidence.view, 1, &|node, key, is_whole| {
+            is_whole || evidence.truth.destroyed.contains(node, key)
+        })
     }
 }
 
 /// Checks that each stripe survives the loss of any two disks, or of any `hosts` hosts.
 ///
-/// `is_holder` decides whether a node counts as having a shard. It receives the node, the record's key, and whether the node's record is intact.
-/// Returns the number of stripes.
+/// `is_holder` decides whether a node counts as having a shard. It receives the node, the record's
+/// key, and whether the node's record is intact. Returns the number of stripes.
 pub fn check_stripes(
     view: &ClusterView,
     hosts: usize,
@@ -52,34 +55,47 @@ pub fn check_stripes(
             let chunk_info = state.chunk(blob, ChunkIndex(chunk))?;
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
             let is_intact_on = |node: &NodeId| {
-                view.storage[node].records.get(&key).and_then(|replica| replica.whole()) == Some(chunk_info.checksum)
+                view.storage[node].records.get(&key).and_then(|replica| replica.whole())
+                    == Some(chunk_info.checksum)
             };
-            Some(view.storage.keys().copied().filter(|node| is_holder(*node, &key, is_intact_on(node))).collect())
+            Some(
+                view.storage
+                    .keys()
+                    .copied()
+                    .filter(|node| is_holder(*node, &key, is_intact_on(node)))
+                    .collect(),
+            )
         };
         let is_coded = coding.stage == CodingStage::Coded;
-        let is_replicated =
-            |holders: &BTreeSet<NodeId>| !is_coded && holders.len() >= usize::from(record.copies().min(2));
+        let is_replicated = |holders: &BTreeSet<NodeId>| {
+            !is_coded && holders.len() >= usize::from(record.copies().min(2))
+        };
 
-        // Fail only one host unless the group is fully coded. While a group returns to replication, its first new replicas may go to less suitable disks.
+        // Fail only one host unless the group is fully coded. While a group returns to replication,
+        // its first new replicas may go to less suitable disks.
         let failures = disk_failures(state, if is_coded { hosts } else { 1 });
 
         for stripe in 0..group.known().count().div_ceil(DATA_SHARDS) {
             let first_data = CHUNKS_PER_GROUP * index.0 + DATA_SHARDS * stripe;
-            let first_parity = FIRST_PARITY_CHUNK + CHUNKS_PER_GROUP * index.0 + PARITY_SHARDS * stripe;
-            let data: Vec<_> = (0..DATA_SHARDS).filter_map(|shard| holders_of(first_data + shard)).collect();
-            let parity = (0..PARITY_SHARDS).map(|shard| holders_of(first_parity + shard).unwrap_or_default());
+            let first_parity =
+                FIRST_PARITY_CHUNK + CHUNKS_PER_GROUP * index.0 + PARITY_SHARDS * stripe;
+            let data: Vec<_> =
+                (0..DATA_SHARDS).filter_map(|shard| holders_of(first_data + shard)).collect();
+            let parity = (0..PARITY_SHARDS)
+                .map(|shard| holders_of(first_parity + shard).unwrap_or_default());
             let shards: Vec<_> = data.iter().cloned().chain(parity).collect();
 
             let loses_data = |disks: &&BTreeSet<NodeId>| {
-                let needs_decoding = data.iter().any(|holders| holders.is_subset(disks) && !is_replicated(holders));
+                let needs_decoding =
+                    data.iter().any(|holders| holders.is_subset(disks) && !is_replicated(holders));
                 let lost_shards = shards.iter().filter(|holders| holders.is_subset(disks)).count();
                 needs_decoding && lost_shards > PARITY_SHARDS as usize
             };
             if let Some(disks) = failures.iter().find(loses_data) {
                 let stage = coding.stage.word();
                 return Err(format!(
-                    "stripe {stripe} of group {index} of blob {blob} ({stage}) is on {shards:?}, and is lost if \
-                 {disks:?} fail"
+                    "stripe {stripe} of group {index} of blob {blob} ({stage}) is on {shards:?}, \
+                     and is lost if {disks:?} fail"
                 ));
             }
             facts += 1;
@@ -91,7 +107,8 @@ pub fn check_stripes(
 
 /// Returns the sets of disks whose simultaneous loss a stripe must survive.
 ///
-/// These are all pairs of disks, and the disks of each host. If `hosts` is above 1, each pair of hosts is included too.
+/// These are all pairs of disks, and the disks of each host. If `hosts` is above 1, each pair of
+/// hosts is included too.
 fn disk_failures(state: &NewestState, hosts: usize) -> Vec<BTreeSet<NodeId>> {
     let nodes = &state.tables.nodes;
     let mut failures = Vec::new();

@@ -5,7 +5,9 @@ pub mod state;
 use super::*;
 use crate::cluster::inspect::{MetadataNodeView, NewestState, StateTables, StorageNodeView};
 use dfs_core::checksum::Digest;
-use dfs_core::id::{BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, Epoch, Incarnation, NodeId, StoreId};
+use dfs_core::id::{
+    BlobId, BlobNumber, BootId, ChunkId, ChunkIndex, Epoch, Incarnation, NodeId, StoreId,
+};
 use dfs_core::meta::inspect::PlacedNode;
 use dfs_core::meta::{KnownChunk, NodeRecord};
 use dfs_core::name::FileName;
@@ -28,7 +30,11 @@ impl TestEvidence {
     }
 
     pub fn evidence(&self) -> Evidence<'_> {
-        let truth = GroundTruth { acknowledged: &self.acknowledged, destroyed: &self.destroyed, loads: &self.loads };
+        let truth = GroundTruth {
+            acknowledged: &self.acknowledged,
+            destroyed: &self.destroyed,
+            loads: &self.loads,
+        };
         Evidence { view: &self.view, truth }
     }
 
@@ -116,7 +122,11 @@ impl MetadataNodeView {
 
     /// Changes the hash of the log entry at `index`.
     pub(super) fn with_hash(mut self, index: u64, hash: u64) -> MetadataNodeView {
-        let entry = self.entries.iter_mut().find(|entry| entry.place.index == index).expect("the log has it");
+        let entry = self
+            .entries
+            .iter_mut()
+            .find(|entry| entry.place.index == index)
+            .expect("the log has it");
         entry.hash = digest(hash);
         self
     }
@@ -148,7 +158,13 @@ pub fn key(blob: u64, index: u32, epoch: u32) -> RecordKey {
 pub fn record(blob: u64, index: u32, epoch: u32, content: u64) -> StoredRecord {
     let position = Position { segment: 0, offset: u64::from(index) * 4096 };
     let condition = RecordCondition::Whole(digest(content));
-    StoredRecord { key: key(blob, index, epoch), position, end: position.offset + 4096, length: 9, condition }
+    StoredRecord {
+        key: key(blob, index, epoch),
+        position,
+        end: position.offset + 4096,
+        length: 9,
+        condition,
+    }
 }
 
 /// Returns a chunk record whose data is damaged.

@@ -1,14 +1,16 @@
 //! Every stored usage total equals the sum over the records.
 //!
-//! The metadata updates totals incrementally, and no command repairs them. So one missed update would make `du` and
-//! quotas wrong forever. The check adds up the records itself, without the production code.
+//! The metadata updates totals incrementally, and no command repairs them. So one missed update
+//! would make `du` and quotas wrong forever. The check adds up the records itself, without the
+//! production code.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::StateTables;
 use dfs_core::id::InodeId;
 use dfs_core::limit::{CHUNKS_PER_GROUP, DEPTH_MAX};
 use dfs_core::meta::inspect::{
-    Amount, BlobState, Charges, InodePlace, InodeRecord, KeptItem, MarkedDirectories, Retention, TrashItem, TreeUsage,
+    Amount, BlobState, Charges, InodePlace, InodeRecord, KeptItem, MarkedDirectories, Retention,
+    TrashItem, TreeUsage,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -37,16 +39,23 @@ impl Recount {
 
     /// Adds `usage` to a directory and all its ancestors.
     fn add_to_ancestors(&mut self, tables: &StateTables, directory: InodeId, usage: TreeUsage) {
-        let parent = |directory: &InodeId| Some(tables.inodes.get(directory)?.first_link()?.directory);
+        let parent =
+            |directory: &InodeId| Some(tables.inodes.get(directory)?.first_link()?.directory);
         for ancestor in std::iter::successors(Some(directory), parent).take(DEPTH_MAX + 1) {
             *self.usage.entry(ancestor).or_default() += usage;
         }
     }
 
     /// Charges one file of `bytes` bytes to each marked directory, in the given category.
-    fn charge(&mut self, marked: &MarkedDirectories, bytes: u64, category: fn(&mut Charges) -> &mut Amount) {
+    fn charge(
+        &mut self,
+        marked: &MarkedDirectories,
+        bytes: u64,
+        category: fn(&mut Charges) -> &mut Amount,
+    ) {
         for directory in &marked.0 {
-            *category(self.charges.entry(*directory).or_default()) += Amount { bytes: bytes.into(), files: 1 };
+            *category(self.charges.entry(*directory).or_default()) +=
+                Amount { bytes: bytes.into(), files: 1 };
         }
     }
 
@@ -74,7 +83,11 @@ impl Recount {
 
         // Each additional hard link counts as a file without bytes.
         for (_, directory, _) in &tables.links {
-            self.add_to_ancestors(tables, *directory, TreeUsage { files: 1, linked: 1, ..TreeUsage::default() });
+            self.add_to_ancestors(
+                tables,
+                *directory,
+                TreeUsage { files: 1, linked: 1, ..TreeUsage::default() },
+            );
         }
     }
 
@@ -85,7 +98,8 @@ impl Recount {
             KeptItem::File(_) => None,
         });
 
-        for marked in markers.chain(tables.objects.multiparts.values().map(|upload| &upload.marked)) {
+        for marked in markers.chain(tables.objects.multiparts.values().map(|upload| &upload.marked))
+        {
             self.charge(marked, 0, |charges| &mut charges.held);
         }
     }
@@ -94,8 +108,10 @@ impl Recount {
         for (key, record) in &tables.trash {
             let bytes = match record.item {
                 TrashItem::Entry(target) => {
-                    let inode =
-                        tables.inodes.get(&target.inode()).filter(|inode| inode.place == InodePlace::Trash(*key));
+                    let inode = tables
+                        .inodes
+                        .get(&target.inode())
+                        .filter(|inode| inode.place == InodePlace::Trash(*key));
                     inode.map_or(0, InodeRecord::stored_bytes)
                 }
                 TrashItem::Version(id) => {
@@ -105,7 +121,9 @@ impl Recount {
             };
 
             match key.retention {
-                Retention::Grace | Retention::Brief => self.charge(&record.marked, bytes, |charges| &mut charges.trash),
+                Retention::Grace | Retention::Brief => {
+                    self.charge(&record.marked, bytes, |charges| &mut charges.trash)
+                }
                 Retention::Purged | Retention::Expired => {
                     self.charge(&record.marked, bytes, |charges| &mut charges.purged)
                 }
@@ -120,19 +138,25 @@ impl Recount {
 
             let chunk_bytes = u64::from(blob.chunk_size.bytes());
             let full_chunks = open.reported - u64::from(open.short.is_some());
-            let reported_bytes = full_chunks * chunk_bytes + open.short.map_or(0, |short| u64::from(short.length));
+            let reported_bytes =
+                full_chunks * chunk_bytes + open.short.map_or(0, |short| u64::from(short.length));
             let announced_bytes = upload.size_hint.unwrap_or(0);
             let placed_bytes = u64::from(open.groups * CHUNKS_PER_GROUP) * chunk_bytes;
 
-            // The stored charge can lag behind the storage nodes' reports, so accept any value in the possible range.
-            let reserved_bytes =
-                upload.charge.reserved_bytes.clamp(announced_bytes, reported_bytes.max(announced_bytes));
+            // The stored charge can lag behind the storage nodes' reports, so accept any value in
+            // the possible range.
+            let reserved_bytes = upload
+                .charge
+                .reserved_bytes
+                .clamp(announced_bytes, reported_bytes.max(announced_bytes));
             self.charge(&upload.marked, reserved_bytes, |charges| &mut charges.reserved);
 
             // Each placed chunk must be charged either as reserved or as unreported.
-            let covered_bytes = reserved_bytes.next_multiple_of(chunk_bytes).min(open.reported * chunk_bytes);
+            let covered_bytes =
+                reserved_bytes.next_multiple_of(chunk_bytes).min(open.reported * chunk_bytes);
             let uncovered_bytes = placed_bytes.saturating_sub(covered_bytes);
-            let unreported_bytes = upload.charge.unreported_bytes.clamp(uncovered_bytes, placed_bytes);
+            let unreported_bytes =
+                upload.charge.unreported_bytes.clamp(uncovered_bytes, placed_bytes);
             if unreported_bytes > 0 {
                 *self.unreported.entry(upload.user.clone()).or_default() += unreported_bytes;
             }
@@ -149,17 +173,23 @@ fn compare<K: Ord + Debug, V: PartialEq + Debug>(
     derived: &BTreeMap<K, V>,
 ) -> Result<u64, String> {
     match stored.keys().chain(derived.keys()).find(|key| stored.get(key) != derived.get(key)) {
-        Some(key) => {
-            Err(format!("{what} {key:?}: {:?} is stored, and the records give {:?}", stored.get(key), derived.get(key)))
-        }
+        Some(key) => Err(format!(
+            "{what} {key:?}: {:?} is stored, and the records give {:?}",
+            stored.get(key),
+            derived.get(key)
+        )),
         None => Ok(stored.len() as u64),
     }
 }
 
 fn check_tables(tables: &StateTables) -> Result<u64, String> {
     let recount = Recount::of(tables);
-    if let Some((parent, directory)) = tables.subdirectories.symmetric_difference(&recount.subdirectories).next() {
-        return Err(format!("the index and the inode disagree on whether directory {directory} is in {parent}"));
+    if let Some((parent, directory)) =
+        tables.subdirectories.symmetric_difference(&recount.subdirectories).next()
+    {
+        return Err(format!(
+            "the index and the inode disagree on whether directory {directory} is in {parent}"
+        ));
     }
 
     Ok(compare("usage of directory", &tables.usage, &recount.usage)?
@@ -169,7 +199,8 @@ fn check_tables(tables: &StateTables) -> Result<u64, String> {
 
 impl Invariant for UsageAddsUp {
     const NAME: &'static str = "usage-adds-up";
-    const STATEMENT: &'static str = "Each directory's usage, reservations and trash equal the sums over the records.";
+    const STATEMENT: &'static str =
+        "Each directory's usage, reservations and trash equal the sums over the records.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
@@ -194,9 +225,17 @@ mod tests {
         let marked = || MarkedDirectories(vec![DIRECTORY]);
         assert!(!fails(|_| ()));
         assert!(fails(|state| state.usage.values_mut().for_each(|usage| usage.stored_bytes += 1)));
-        assert!(fails(|state| state.usage.remove(&DIRECTORY)) && fails(|state| state.inodes.remove(&FILE)));
-        assert!(fails(|state| state.subdirectories.clear()) && fails(|state| state.unreported.clear()));
-        assert!(fails(|state| state.uploads.values_mut().for_each(|upload| upload.marked = marked())));
+        assert!(
+            fails(|state| state.usage.remove(&DIRECTORY))
+                && fails(|state| state.inodes.remove(&FILE))
+        );
+        assert!(
+            fails(|state| state.subdirectories.clear()) && fails(|state| state.unreported.clear())
+        );
+        assert!(fails(|state| state
+            .uploads
+            .values_mut()
+            .for_each(|upload| upload.marked = marked())));
         assert!(fails(|state| state.trash.values_mut().for_each(|item| item.marked = marked())));
     }
 }

@@ -1,10 +1,13 @@
-//! Ids are never reused, epochs and times never decrease, and blobs and the bytes of a revision never change.
+//! Ids are never reused, epochs and times never decrease, and blobs and the bytes of a revision
+//! never change.
 //!
-//! Blob numbers, inode ids and commit numbers come from counters. Each time new nodes are chosen for a group of chunks, its epoch
-//! increases. A blob is uploaded, stored, and then freed. It never returns to an earlier stage. An inode keeps its type, and its
-//! ctime rises with each revision. Cluster time, which decides when things expire, never decreases.
+//! Blob numbers, inode ids and commit numbers come from counters. Each time new nodes are chosen
+//! for a group of chunks, its epoch increases. A blob is uploaded, stored, and then freed. It never
+//! returns to an earlier stage. An inode keeps its type, and its ctime rises with each revision.
+//! Cluster time, which decides when things expire, never decreases.
 //!
-//! The check compares the newest metadata state at two moments. It does not see changes that were undone in between.
+//! The check compares the newest metadata state at two moments. It does not see changes that were
+//! undone in between.
 
 mod revision;
 
@@ -69,7 +72,8 @@ impl KnownBlob {
 
     /// True if `before` may legally change into this state.
     fn can_follow(&self, before: &KnownBlob) -> bool {
-        let is_valid_stage = before.stage == BlobStage::Open || [before.stage, BlobStage::Freed].contains(&self.stage);
+        let is_valid_stage = before.stage == BlobStage::Open
+            || [before.stage, BlobStage::Freed].contains(&self.stage);
         is_valid_stage && self.random == before.random && self.chunk_size == before.chunk_size
     }
 }
@@ -138,14 +142,20 @@ impl VersionsAreImmutable {
             let new_state = KnownBlob::of(record);
             match self.blobs.insert(*blob, new_state) {
                 Some(old_state) if new_state.can_follow(&old_state) => {}
-                Some(old_state) => return Err(format!("blob {blob} was {old_state:?}, and is {new_state:?}")),
+                Some(old_state) => {
+                    return Err(format!("blob {blob} was {old_state:?}, and is {new_state:?}"));
+                }
                 // A small blob gets a number that a leader reserved earlier.
                 None if new_numbers.contains(blob) || self.counters.is_reserved(*blob) => {}
-                None => return Err(format!("blob {blob} is new, but new numbers are {new_numbers:?}")),
+                None => {
+                    return Err(format!("blob {blob} is new, but new numbers are {new_numbers:?}"));
+                }
             }
         }
 
-        for (_, removed_blob) in self.blobs.iter_mut().filter(|(blob, _)| !tables.blobs.contains_key(blob)) {
+        for (_, removed_blob) in
+            self.blobs.iter_mut().filter(|(blob, _)| !tables.blobs.contains_key(blob))
+        {
             removed_blob.stage = BlobStage::Freed;
         }
         Ok(tables.blobs.len() as u64)
@@ -156,15 +166,21 @@ impl VersionsAreImmutable {
         let new_ids = self.counters.next_inode..tables.counters.next_inode;
         for (inode, record) in &tables.inodes {
             let new_state = KnownInode::of(record);
-            let was_available =
-                || new_ids.contains(inode) || *inode == InodeId::ROOT || is_unused(&self.reservations, *inode);
+            let was_available = || {
+                new_ids.contains(inode)
+                    || *inode == InodeId::ROOT
+                    || is_unused(&self.reservations, *inode)
+            };
             match self.inodes.insert(*inode, new_state) {
                 Some(old_state) if new_state.can_follow(&old_state) => {}
-                Some(old_state) => return Err(format!("inode {inode} was {old_state:?}, and is {new_state:?}")),
+                Some(old_state) => {
+                    return Err(format!("inode {inode} was {old_state:?}, and is {new_state:?}"));
+                }
                 None if was_available() && !is_unused(&tables.reservations, *inode) => {}
                 None => {
                     return Err(format!(
-                        "inode {inode} is new, but its id was used or can be used again; new ids are {new_ids:?}"
+                        "inode {inode} is new, but its id was used or can be used again; new ids \
+                         are {new_ids:?}"
                     ));
                 }
             }
@@ -174,12 +190,15 @@ impl VersionsAreImmutable {
             self.inodes.retain(|inode, _| tables.inodes.contains_key(inode));
         }
 
-        // An existing reservation must keep its used ids marked, and a new one must contain only new ids.
+        // An existing reservation must keep its used ids marked, and a new one must contain only
+        // new ids.
         for (first_id, reservation) in &tables.reservations {
             let is_valid = match self.reservations.get(first_id) {
-                Some(old) => {
-                    old.used.iter().zip(reservation.used).all(|(old_bits, new_bits)| old_bits & !new_bits == 0)
-                }
+                Some(old) => old
+                    .used
+                    .iter()
+                    .zip(reservation.used)
+                    .all(|(old_bits, new_bits)| old_bits & !new_bits == 0),
                 None => new_ids.contains(first_id) && first_id.0 + RESERVED_INODES <= new_ids.end.0,
             };
             if !is_valid {
@@ -199,7 +218,9 @@ impl VersionsAreImmutable {
             let highest_epoch = placements.last_key_value().map(|(epoch, _)| *epoch);
             let current_epoch = group.current().epoch;
             if highest_epoch.is_some_and(|highest_epoch| current_epoch < highest_epoch) {
-                return Err(format!("group {index} of blob {blob} is back at epoch {current_epoch}"));
+                return Err(format!(
+                    "group {index} of blob {blob} is back at epoch {current_epoch}"
+                ));
             }
 
             for placement in group.placements() {
@@ -208,7 +229,8 @@ impl VersionsAreImmutable {
                 let old_nodes = placements.entry(epoch).or_insert_with(|| nodes.clone());
                 if *old_nodes != nodes {
                     return Err(format!(
-                        "epoch {epoch} of group {index} of blob {blob} was placed on {old_nodes:?} and on {nodes:?}"
+                        "epoch {epoch} of group {index} of blob {blob} was placed on \
+                         {old_nodes:?} and on {nodes:?}"
                     ));
                 }
                 facts += 1;
@@ -221,12 +243,18 @@ impl VersionsAreImmutable {
     /// Checks that a chunk keeps its epoch and checksum once its upload has ended.
     fn check_chunks(&mut self, state: &NewestState) -> Result<u64, String> {
         for chunk in state.chunks.values() {
-            if self.blobs.get(&chunk.chunk.blob.number).is_none_or(|blob| blob.stage == BlobStage::Open) {
+            if self
+                .blobs
+                .get(&chunk.chunk.blob.number)
+                .is_none_or(|blob| blob.stage == BlobStage::Open)
+            {
                 continue;
             }
 
             let id = chunk.chunk;
-            let Some((old_epoch, old_checksum)) = self.chunks.insert(id, (chunk.epoch, chunk.checksum)) else {
+            let Some((old_epoch, old_checksum)) =
+                self.chunks.insert(id, (chunk.epoch, chunk.checksum))
+            else {
                 continue;
             };
 
@@ -247,8 +275,8 @@ impl VersionsAreImmutable {
 
 impl Invariant for VersionsAreImmutable {
     const NAME: &'static str = "versions-are-immutable";
-    const STATEMENT: &'static str =
-        "Ids are never reused, epochs and times never fall, and the bytes of a blob or a revision never change.";
+    const STATEMENT: &'static str = "Ids are never reused, epochs and times never fall, and the \
+                                     bytes of a blob or a revision never change.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         let Some(state) = &evidence.view.newest_state else { return Ok(0) };
@@ -257,7 +285,9 @@ impl Invariant for VersionsAreImmutable {
         let facts = check_counters(&self.counters, &tables.counters)?
             + self.check_blobs(tables)?
             + self.check_inodes(tables)?
-            + self.revisions.check(tables, self.counters.next_commit..tables.counters.next_commit)?
+            + self
+                .revisions
+                .check(tables, self.counters.next_commit..tables.counters.next_commit)?
             + self.check_groups(tables)?
             + self.check_chunks(state)?;
 

@@ -1,12 +1,14 @@
 //! A metadata node never forgets or changes a vote, and the start of its log never moves back.
 //!
-//! Source: Ongaro and Ousterhout (USENIX ATC 2014), figure 2: `currentTerm` "increases monotonically", `votedFor` is
-//! the "candidateId that received vote in current term", and both are "persistent state …, updated on stable storage
-//! before responding". A node that forgets its vote may vote again in the same term, so that two leaders are elected.
-//! Log entries that were removed (purged) exist only in the metadata state and cannot come back.
+//! Source: Ongaro and Ousterhout (USENIX ATC 2014), figure 2: `currentTerm` "increases
+//! monotonically", `votedFor` is the "candidateId that received vote in current term", and both are
+//! "persistent state …, updated on stable storage before responding". A node that forgets its vote
+//! may vote again in the same term, so that two leaders are elected. Log entries that were removed
+//! (purged) exist only in the metadata state and cannot come back.
 //!
-//! Every write to the log is synced, so its content is always durable. Within a term, a vote may change only to the
-//! node that won the election. A node that lost its disk has a new log, and counts as a different Raft member.
+//! Every write to the log is synced, so its content is always durable. Within a term, a vote may
+//! change only to the node that won the election. A node that lost its disk has a new log, and
+//! counts as a different Raft member.
 
 use super::{Evidence, Invariant};
 use crate::cluster::inspect::MetadataNodeView;
@@ -64,8 +66,8 @@ impl VotesAreKept {
 
 impl Invariant for VotesAreKept {
     const NAME: &'static str = "votes-are-kept";
-    const STATEMENT: &'static str =
-        "A metadata node never returns to an earlier term or vote, and purged log entries never come back.";
+    const STATEMENT: &'static str = "A metadata node never returns to an earlier term or vote, \
+                                     and purged log entries never come back.";
 
     fn check(&mut self, evidence: &Evidence<'_>) -> Result<u64, String> {
         for (node, view) in &evidence.view.metadata {
@@ -114,6 +116,9 @@ mod tests {
         assert!(holds(purged(4), purged(9)));
         assert!(!holds(purged(4), purged(3)));
         assert!(!holds(purged(4), metadata(&[])));
-        assert!(holds(purged(4), MetadataNodeView { log: 1, ..metadata(&[]) }), "the disk was replaced");
+        assert!(
+            holds(purged(4), MetadataNodeView { log: 1, ..metadata(&[]) }),
+            "the disk was replaced"
+        );
     }
 }

@@ -15,16 +15,19 @@ const STATES_MAX: usize = 4;
 
 /// Selects the calls that prove a violation, and returns their indexes in start order.
 ///
-/// The obstacle, which is the call with the impossible outcome, is always included. These calls are omitted:
+/// The obstacle, which is the call with the impossible outcome, is always included. These calls are
+/// omitted:
 ///
 /// - Calls that began after the obstacle ended.
 /// - Reads that the contradiction does not need.
-/// - Calls before an idle moment, if the later calls contradict each other for every possible initial content.
+/// - Calls before an idle moment, if the later calls contradict each other for every possible
+///   initial content.
 /// - Old writes with an unknown outcome, unless a read returned their content.
 pub(super) fn choose(calls: &[Call], obstacle: &Obstacle) -> Vec<usize> {
     let end = calls[obstacle.call].responded.map_or(u64::MAX, |moment| moment.order);
-    let mut indexes: Vec<usize> =
-        (0..calls.len()).filter(|index| calls[*index].invoked.order < end && matters(&calls[*index], end)).collect();
+    let mut indexes: Vec<usize> = (0..calls.len())
+        .filter(|index| calls[*index].invoked.order < end && matters(&calls[*index], end))
+        .collect();
     indexes.sort_by_key(|index| calls[*index].invoked.order);
 
     let budget = Cell::new(CONFIGURATIONS_MAX);
@@ -70,10 +73,15 @@ struct CallSelection<'a> {
 impl CallSelection<'_> {
     /// True if the search proves, within the budget, that no order explains the selected calls.
     fn is_impossible(&self) -> bool {
-        // Treat the outcome of a call that ended later as unknown, because it may take effect after the impossible call.
+        // Treat the outcome of a call that ended later as unknown, because it may take effect after
+        // the impossible call.
         let as_known_at_end = |index: &usize| {
             let call = self.calls[*index];
-            if ended(&call, self.end) { call } else { Call { outcome: Outcome::Unknown, responded: None, ..call } }
+            if ended(&call, self.end) {
+                call
+            } else {
+                Call { outcome: Outcome::Unknown, responded: None, ..call }
+            }
         };
         let calls: Vec<Call> = self.indexes.iter().map(as_known_at_end).collect();
 
@@ -85,14 +93,19 @@ impl CallSelection<'_> {
         };
 
         is_impossible_from(None)
-            && (self.starts_absent || contents(&calls).into_iter().all(|content| is_impossible_from(Some(content))))
+            && (self.starts_absent
+                || contents(&calls).into_iter().all(|content| is_impossible_from(Some(content))))
     }
 
     /// Drops the calls before an idle moment, at which no call was running.
     ///
     /// Chooses the latest idle moment after which the calls still contradict each other.
     fn drop_prefix(&mut self) {
-        let ended_calls = self.indexes.iter().map(|index| &self.calls[*index]).filter(|call| ended(call, self.end));
+        let ended_calls = self
+            .indexes
+            .iter()
+            .map(|index| &self.calls[*index])
+            .filter(|call| ended(call, self.end));
         let mut idle_moments = Vec::new();
         let mut last_end = 0;
         for call in ended_calls {
@@ -103,8 +116,9 @@ impl CallSelection<'_> {
         }
 
         for start in idle_moments.into_iter().skip(1).rev() {
-            let stays =
-                |index: &usize| self.calls[*index].invoked.order >= start || !ended(&self.calls[*index], self.end);
+            let stays = |index: &usize| {
+                self.calls[*index].invoked.order >= start || !ended(&self.calls[*index], self.end)
+            };
             let indexes = self.indexes.iter().copied().filter(stays).collect();
             let candidate = CallSelection { indexes, starts_absent: false, ..*self };
             if candidate.is_impossible() {
@@ -145,12 +159,17 @@ impl CallSelection<'_> {
     /// Returns the indexes of the calls for the error message, in start order.
     fn worth_showing(&self, obstacle: usize) -> Vec<usize> {
         // Show the selection from its first completed call on.
-        let first_call = self.indexes.iter().map(|index| &self.calls[*index]).find(|call| ended(call, self.end));
+        let first_call =
+            self.indexes.iter().map(|index| &self.calls[*index]).find(|call| ended(call, self.end));
         let start = first_call.unwrap_or(&self.calls[obstacle]).invoked.order;
-        let is_selected = |index: &usize| self.calls[*index].invoked.order >= start && self.indexes.contains(index);
+        let is_selected = |index: &usize| {
+            self.calls[*index].invoked.order >= start && self.indexes.contains(index)
+        };
 
         // Also show each write whose content a selected call read.
-        let was_read = |content| self.indexes.iter().any(|index| self.calls[*index].outcome == Outcome::Found(content));
+        let was_read = |content| {
+            self.indexes.iter().any(|index| self.calls[*index].outcome == Outcome::Found(content))
+        };
         let explains_read = |call: &Call| match call.operation {
             Operation::Create { content } | Operation::Overwrite { content } => {
                 call.outcome != Outcome::Failed && was_read(content)
@@ -183,7 +202,9 @@ fn contents(calls: &[Call]) -> BTreeSet<u64> {
 
 /// Formats the possible contents of a name for an error message.
 pub(super) fn describe_contents(states: &BTreeSet<NameContent>) -> String {
-    let word = |state: &NameContent| state.map_or_else(|| "nothing".to_owned(), |content| content.to_string());
+    let word = |state: &NameContent| {
+        state.map_or_else(|| "nothing".to_owned(), |content| content.to_string())
+    };
     let mut words: Vec<String> = states.iter().map(word).take(STATES_MAX).collect();
     if states.len() > STATES_MAX {
         words.push("another".to_owned());

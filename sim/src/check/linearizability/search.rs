@@ -1,17 +1,18 @@
 //! Searches for an order of the calls on one name that explains all their outcomes.
 //!
-//! This is the search of Wing and Gong (*Testing and Verifying Concurrent Objects*, 1993), which remembers
-//! configurations as proposed by Lowe (*Testing for linearizability*, 2017). Because a name is a simple object, most
-//! branches can be skipped without missing an order:
+//! This is the search of Wing and Gong (*Testing and Verifying Concurrent Objects*, 1993), which
+//! remembers configurations as proposed by Lowe (*Testing for linearizability*, 2017). Because a
+//! name is a simple object, most branches can be skipped without missing an order:
 //!
 //! - A read is placed as soon as it fits, because it does not affect other calls.
-//! - Of the deletions that may come next, only the one that ended first is tried. All have the same effect, so another
-//!   can always replace it later in the order.
-//! - A write with an unknown outcome is placed only directly before a call that needs it. Placing it earlier never
-//!   helps, and an unneeded write may never have happened. Two such writes are interchangeable if they have the same
-//!   effect, or if no remaining call reads their contents. A create is used before an overwrite with the same content,
-//!   because the overwrite fits anywhere.
-//! - If a configuration fails, so does an equal one that has used up more writes with an unknown outcome.
+//! - Of the deletions that may come next, only the one that ended first is tried. All have the same
+//!   effect, so another can always replace it later in the order.
+//! - A write with an unknown outcome is placed only directly before a call that needs it. Placing
+//!   it earlier never helps, and an unneeded write may never have happened. Two such writes are
+//!   interchangeable if they have the same effect, or if no remaining call reads their contents. A
+//!   create is used before an overwrite with the same content, because the overwrite fits anywhere.
+//! - If a configuration fails, so does an equal one that has used up more writes with an unknown
+//!   outcome.
 
 use super::bits::BitSet;
 use crate::check::history::{Call, Operation, Outcome};
@@ -102,7 +103,8 @@ pub(super) enum SearchResult {
 /// The call at which every possible order fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Obstacle {
-    /// The first call, in the order of responses, that cannot follow the calls that ended before it.
+    /// The first call, in the order of responses, that cannot follow the calls that ended before
+    /// it.
     pub(super) call: usize,
     responded: u64,
     /// The contents that the name could have had when this call ran.
@@ -142,13 +144,20 @@ impl OrderProblem {
                 Outcome::NotFound | Outcome::Absent => Some(CallEffect::SeeNothing),
                 Outcome::Failed => None,
                 Outcome::Unknown => {
-                    unknown.extend(write.map(|effect| UnknownWrite { effect, invoked: call.invoked.order }));
+                    unknown.extend(
+                        write.map(|effect| UnknownWrite { effect, invoked: call.invoked.order }),
+                    );
                     None
                 }
             };
 
             if let (Some(effect), Some(responded)) = (effect, call.responded) {
-                known.push(KnownCall { effect, invoked: call.invoked.order, responded: responded.order, call: index });
+                known.push(KnownCall {
+                    effect,
+                    invoked: call.invoked.order,
+                    responded: responded.order,
+                    call: index,
+                });
             }
         }
 
@@ -202,16 +211,25 @@ impl OrderProblem {
             }
             steps += 1;
 
-            let Some(next) = self.first_to_end(&configuration) else { return (SearchResult::Ordered, steps) };
+            let Some(next) = self.first_to_end(&configuration) else {
+                return (SearchResult::Ordered, steps);
+            };
             record_obstacle(&mut obstacle, &self.known[next], configuration.state);
             self.expand(&configuration, self.known[next].responded, &mut stack);
         }
 
-        (SearchResult::Impossible(obstacle.expect("an order that does not end has an obstacle")), steps)
+        (
+            SearchResult::Impossible(obstacle.expect("an order that does not end has an obstacle")),
+            steps,
+        )
     }
 
     /// Returns the indexes in `known` of the unplaced calls that began before `horizon`.
-    fn unplaced<'a>(&'a self, configuration: &'a PartialOrder, horizon: u64) -> impl Iterator<Item = usize> + 'a {
+    fn unplaced<'a>(
+        &'a self,
+        configuration: &'a PartialOrder,
+        horizon: u64,
+    ) -> impl Iterator<Item = usize> + 'a {
         (configuration.first_unplaced..self.known.len())
             .take_while(move |index| self.known[*index].invoked < horizon)
             .filter(|index| !configuration.placed.has(*index))
@@ -239,7 +257,8 @@ impl OrderProblem {
                 let effect = self.known[*index].effect;
                 effect.is_read() && effect.fits(configuration.state)
             };
-            let reads: Vec<usize> = self.unplaced(configuration, horizon).filter(is_matching_read).collect();
+            let reads: Vec<usize> =
+                self.unplaced(configuration, horizon).filter(is_matching_read).collect();
             if reads.is_empty() {
                 return;
             }
@@ -255,7 +274,8 @@ impl OrderProblem {
         configuration.placed.add(index);
         configuration.state = self.known[index].effect.after(configuration.state);
 
-        while configuration.first_unplaced < self.known.len() && configuration.placed.has(configuration.first_unplaced)
+        while configuration.first_unplaced < self.known.len()
+            && configuration.placed.has(configuration.first_unplaced)
         {
             configuration.first_unplaced += 1;
         }
@@ -284,8 +304,11 @@ impl OrderProblem {
             }
         }
 
-        // Push the extensions with the fewest unknown writes last, so that the search tries them first.
-        extensions.sort_by_key(|(index, writes)| std::cmp::Reverse((writes.len(), self.known[*index].responded)));
+        // Push the extensions with the fewest unknown writes last, so that the search tries them
+        // first.
+        extensions.sort_by_key(|(index, writes)| {
+            std::cmp::Reverse((writes.len(), self.known[*index].responded))
+        });
         for (index, writes) in extensions {
             let mut successor = configuration.clone();
             for write in writes {
@@ -298,14 +321,23 @@ impl OrderProblem {
     }
 
     /// Returns the shortest sequences of unknown writes that make `effect` possible.
-    fn enabling_writes(&self, configuration: &PartialOrder, horizon: u64, effect: CallEffect) -> Vec<Vec<usize>> {
+    fn enabling_writes(
+        &self,
+        configuration: &PartialOrder,
+        horizon: u64,
+        effect: CallEffect,
+    ) -> Vec<Vec<usize>> {
         if effect.fits(configuration.state) {
             return vec![Vec::new()];
         }
 
-        let is_available = |index: &usize| self.unknown[*index].invoked < horizon && !configuration.used.has(*index);
+        let is_available = |index: &usize| {
+            self.unknown[*index].invoked < horizon && !configuration.used.has(*index)
+        };
         let find_write = |write_effect: CallEffect| {
-            (0..self.unknown.len()).filter(is_available).find(|index| self.unknown[*index].effect == write_effect)
+            (0..self.unknown.len())
+                .filter(is_available)
+                .find(|index| self.unknown[*index].effect == write_effect)
         };
 
         match effect {
@@ -318,24 +350,32 @@ impl OrderProblem {
                 match configuration.state {
                     None => create.or(overwrite).map(|write| vec![write]).into_iter().collect(),
                     Some(_) => {
-                        let delete_and_create =
-                            find_write(CallEffect::Delete).zip(create).map(|(delete, create)| vec![delete, create]);
-                        overwrite.map(|write| vec![write]).into_iter().chain(delete_and_create).collect()
+                        let delete_and_create = find_write(CallEffect::Delete)
+                            .zip(create)
+                            .map(|(delete, create)| vec![delete, create]);
+                        overwrite
+                            .map(|write| vec![write])
+                            .into_iter()
+                            .chain(delete_and_create)
+                            .collect()
                     }
                 }
             }
             CallEffect::Overwrite(_) => unreachable!("an overwrite fits any content"),
             CallEffect::Delete | CallEffect::SeeSomething => {
                 let writes = (0..self.unknown.len()).filter(is_available);
-                self.distinct_creates(configuration, writes, effect).into_iter().map(|create| vec![create]).collect()
+                self.distinct_creates(configuration, writes, effect)
+                    .into_iter()
+                    .map(|create| vec![create])
+                    .collect()
             }
         }
     }
 
     /// Selects the creates and overwrites among `writes` that are worth trying before `effect`.
     ///
-    /// Writes whose contents no remaining call reads are equivalent, so only one of them is tried. If `effect`
-    /// is a deletion, the content does not matter, and that one write is enough.
+    /// Writes whose contents no remaining call reads are equivalent, so only one of them is tried.
+    /// If `effect` is a deletion, the content does not matter, and that one write is enough.
     fn distinct_creates(
         &self,
         configuration: &PartialOrder,
@@ -379,7 +419,11 @@ fn record_obstacle(obstacle: &mut Option<Obstacle>, blocked_call: &KnownCall, st
         }
         _ => {
             let states = BTreeSet::from([state]);
-            *obstacle = Some(Obstacle { call: blocked_call.call, responded: blocked_call.responded, states });
+            *obstacle = Some(Obstacle {
+                call: blocked_call.call,
+                responded: blocked_call.responded,
+                states,
+            });
         }
     }
 }

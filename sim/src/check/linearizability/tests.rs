@@ -3,7 +3,9 @@ mod random_history;
 
 use super::*;
 use crate::check::history::Operation::{Delete, List, Read, Stat};
-use crate::check::history::Outcome::{Absent, Done, Exists, Failed, Found, NotFound, Present, Unknown};
+use crate::check::history::Outcome::{
+    Absent, Done, Exists, Failed, Found, NotFound, Present, Unknown,
+};
 use crate::check::history::{CallId, Operation, Outcome};
 use crate::world::random::{Random, Seed};
 use proptest::strategy::Strategy;
@@ -54,7 +56,10 @@ fn history(calls: &[TestCall]) -> History {
     for (_, is_response, index) in events {
         let call = &calls[index];
         if is_response {
-            history.respond(open_calls[index].take().expect("a call begins before it ends"), call.outcome);
+            history.respond(
+                open_calls[index].take().expect("a call begins before it ends"),
+                call.outcome,
+            );
         } else {
             open_calls[index] = Some(history.invoke(index as u64, &name(), call.operation));
         }
@@ -100,8 +105,16 @@ fn sequential_calls_are_linearizable() {
 
 #[test]
 fn overlapping_calls_may_take_effect_in_any_order() {
-    assert_linearizable(&[of(create(1), Done, 0, 10), of(Read, Found(1), 1, 2), of(Read, Found(1), 3, 4)]);
-    assert_linearizable(&[of(create(1), Done, 0, 10), of(Read, Absent, 1, 2), of(Read, Found(1), 3, 4)]);
+    assert_linearizable(&[
+        of(create(1), Done, 0, 10),
+        of(Read, Found(1), 1, 2),
+        of(Read, Found(1), 3, 4),
+    ]);
+    assert_linearizable(&[
+        of(create(1), Done, 0, 10),
+        of(Read, Absent, 1, 2),
+        of(Read, Found(1), 3, 4),
+    ]);
     assert_linearizable(&[
         of(create(1), Done, 0, 9),
         of(create(2), Done, 0, 9),
@@ -135,42 +148,66 @@ fn a_stale_read_after_a_delete_is_refused() {
 fn a_lost_create_is_refused() {
     let calls = [of(create(1), Done, 0, 1), of(Read, Found(1), 2, 3), of(Read, Absent, 4, 5)];
     assert_eq!(violation_in(&calls), (Read, Absent, 3));
-    assert_eq!(violation_in(&[of(create(1), Done, 0, 1), of(Delete, NotFound, 2, 3)]), (Delete, NotFound, 2));
+    assert_eq!(
+        violation_in(&[of(create(1), Done, 0, 1), of(Delete, NotFound, 2, 3)]),
+        (Delete, NotFound, 2)
+    );
 }
 
 #[test]
 fn a_content_that_was_not_written_is_refused() {
-    assert_eq!(violation_in(&[of(create(1), Done, 0, 1), of(Read, Found(2), 2, 3)]), (Read, Found(2), 2));
+    assert_eq!(
+        violation_in(&[of(create(1), Done, 0, 1), of(Read, Found(2), 2, 3)]),
+        (Read, Found(2), 2)
+    );
     // A read cannot return content that is only written later.
-    assert_eq!(violation_in(&[of(Read, Found(1), 0, 1), of(create(1), Done, 2, 3)]), (Read, Found(1), 2));
+    assert_eq!(
+        violation_in(&[of(Read, Found(1), 0, 1), of(create(1), Done, 2, 3)]),
+        (Read, Found(1), 2)
+    );
 }
 
 #[test]
 fn an_upload_is_refused_only_if_the_name_exists() {
     assert_eq!(violation_in(&[of(create(1), Exists, 0, 1)]), (create(1), Exists, 1));
-    assert_eq!(violation_in(&[of(create(1), Failed, 0, 1), of(create(2), Exists, 2, 3)]), (create(2), Exists, 1));
+    assert_eq!(
+        violation_in(&[of(create(1), Failed, 0, 1), of(create(2), Exists, 2, 3)]),
+        (create(2), Exists, 1)
+    );
     assert_linearizable(&[of(create(1), Unknown, 0, 1), of(create(2), Exists, 2, 3)]);
 }
 
 #[test]
 fn a_name_is_created_once_and_deleted_once() {
-    assert_eq!(violation_in(&[of(create(1), Done, 0, 5), of(create(2), Done, 1, 6)]), (create(2), Done, 2));
+    assert_eq!(
+        violation_in(&[of(create(1), Done, 0, 5), of(create(2), Done, 1, 6)]),
+        (create(2), Done, 2)
+    );
     let calls = [of(create(1), Done, 0, 1), of(Delete, Done, 2, 5), of(Delete, Done, 3, 6)];
     assert_eq!(violation_in(&calls), (Delete, Done, 2));
-    assert_linearizable(&[of(create(1), Done, 0, 1), of(Delete, Done, 2, 5), of(Delete, NotFound, 3, 6)]);
+    assert_linearizable(&[
+        of(create(1), Done, 0, 1),
+        of(Delete, Done, 2, 5),
+        of(Delete, NotFound, 3, 6),
+    ]);
 }
 
 #[test]
 fn an_unknown_create_may_take_effect_late_but_only_once() {
-    let late_create =
-        [of(create(1), Unknown, 0, 1), of(Read, Absent, 2, 3), of(Delete, NotFound, 4, 5), of(Read, Found(1), 6, 7)];
+    let late_create = [
+        of(create(1), Unknown, 0, 1),
+        of(Read, Absent, 2, 3),
+        of(Delete, NotFound, 4, 5),
+        of(Read, Found(1), 6, 7),
+    ];
     assert_linearizable(&late_create);
 
     let then_absent = [&late_create[..], &[of(Read, Absent, 8, 9)]].concat();
     assert_eq!(violation_in(&then_absent).1, Absent);
     assert_linearizable(&[&then_absent[..], &[of(Delete, Unknown, 0, 1)]].concat());
 
-    let created_twice = [&late_create[..], &[of(Delete, Done, 8, 9), of(Read, Found(1), 10, 11)]].concat();
+    let created_twice =
+        [&late_create[..], &[of(Delete, Done, 8, 9), of(Read, Found(1), 10, 11)]].concat();
     assert_eq!(violation_in(&created_twice).1, Found(1));
 }
 
@@ -183,7 +220,11 @@ fn the_outcome_of_a_vanished_client_is_unknown() {
 
 #[test]
 fn an_unknown_create_may_explain_a_deletion() {
-    assert_linearizable(&[of(create(1), Unknown, 0, 1), of(Delete, Done, 2, 3), of(Read, Absent, 4, 5)]);
+    assert_linearizable(&[
+        of(create(1), Unknown, 0, 1),
+        of(Delete, Done, 2, 3),
+        of(Read, Absent, 4, 5),
+    ]);
     // The delete must have removed content 2, because the later read finds content 1.
     assert_linearizable(&[
         of(create(1), Unknown, 0, 1),
@@ -202,7 +243,8 @@ fn an_overwrite_replaces_any_content() {
         of(create(3), Exists, 6, 7),
     ]);
 
-    let calls = [of(overwrite(1), Done, 0, 1), of(overwrite(2), Done, 2, 3), of(Read, Found(1), 4, 5)];
+    let calls =
+        [of(overwrite(1), Done, 0, 1), of(overwrite(2), Done, 2, 3), of(Read, Found(1), 4, 5)];
     assert_eq!(violation_in(&calls), (Read, Found(1), 3));
     let calls = [of(create(1), Done, 0, 1), of(overwrite(2), Done, 2, 3), of(Read, Absent, 2, 4)];
     assert_eq!(violation_in(&calls).0, Read, "the name exists while it is overwritten");
@@ -211,21 +253,31 @@ fn an_overwrite_replaces_any_content() {
 
 #[test]
 fn an_unknown_overwrite_may_take_effect_late_but_only_once() {
-    let late_overwrite = [of(create(1), Done, 0, 1), of(overwrite(2), Unknown, 2, 3), of(Read, Found(1), 4, 5)];
+    let late_overwrite =
+        [of(create(1), Done, 0, 1), of(overwrite(2), Unknown, 2, 3), of(Read, Found(1), 4, 5)];
     let late_overwrite = [&late_overwrite[..], &[of(Read, Found(2), 6, 7)]].concat();
 
     assert_linearizable(&late_overwrite);
-    assert_eq!(violation_in(&[&late_overwrite[..], &[of(Read, Found(1), 8, 9)]].concat()).1, Found(1));
-    assert_linearizable(&[&late_overwrite[..], &[of(Delete, Done, 8, 9), of(Read, Absent, 10, 11)]].concat());
     assert_eq!(
-        violation_in(&[&late_overwrite[..], &[of(Delete, Done, 8, 9), of(Read, Found(2), 10, 11)]].concat()).1,
+        violation_in(&[&late_overwrite[..], &[of(Read, Found(1), 8, 9)]].concat()).1,
+        Found(1)
+    );
+    assert_linearizable(
+        &[&late_overwrite[..], &[of(Delete, Done, 8, 9), of(Read, Absent, 10, 11)]].concat(),
+    );
+    assert_eq!(
+        violation_in(
+            &[&late_overwrite[..], &[of(Delete, Done, 8, 9), of(Read, Found(2), 10, 11)]].concat()
+        )
+        .1,
         Found(2)
     );
 }
 
 #[test]
 fn the_search_continues_after_an_order_that_used_all_unknown_writes() {
-    // An order that begins with `create(1)` uses up both unknown writes and cannot explain the last call, so the search must backtrack.
+    // An order that begins with `create(1)` uses up both unknown writes and cannot explain the last
+    // call, so the search must backtrack.
     assert_linearizable(&[
         of(Delete, Unknown, 0, 0),
         of(create(3), Unknown, 0, 0),
@@ -243,10 +295,15 @@ fn names_are_checked_separately() {
     let history = history(&[of(create(1), Done, 0, 1)]);
     let other = FileName::new("b").unwrap();
     history.respond(history.invoke(1, &other, Read), Absent);
-    assert_eq!(check(&history), Ok(CheckStatistics { names: 2, operations: 2, unknown: 0, configurations: 3 }));
+    assert_eq!(
+        check(&history),
+        Ok(CheckStatistics { names: 2, operations: 2, unknown: 0, configurations: 3 })
+    );
 
     history.respond(history.invoke(1, &other, Read), Found(1));
-    let Err(CheckError::Violation(violation)) = check(&history) else { panic!("no call wrote that") };
+    let Err(CheckError::Violation(violation)) = check(&history) else {
+        panic!("no call wrote that")
+    };
     assert_eq!(violation.name, other);
 }
 
@@ -270,7 +327,8 @@ async fn a_violation_shows_the_contradicting_calls() {
 
     let error = check(&history).unwrap_err().to_string();
     let expected = "\
-the calls of a/file contradict each other: read had the outcome \"found 49\", but the name can only have contained nothing
+the calls of a/file contradict each other: read had the outcome \"found 49\", but the name can \
+                    only have contained nothing
          invoked    responded client  operation        outcome
         36.750 s     37.000 s      7  create 49        done
         37.500 s     37.750 s      7  stat             absent
@@ -284,7 +342,8 @@ fn check_property<S: Strategy>(cases: u32, strategy: &S, property: impl Fn(S::Va
 where
     S::Value: Clone,
 {
-    let mut runner = TestRunner::new(Config { cases, failure_persistence: None, ..Config::default() });
+    let mut runner =
+        TestRunner::new(Config { cases, failure_persistence: None, ..Config::default() });
     let outcome = runner.run(strategy, |value| {
         property(value);
         Ok(())
@@ -361,7 +420,11 @@ fn long_history(random: &mut Random, count: u64, spread: u64) -> Vec<TestCall> {
         let outcome = match (operation, state) {
             (Operation::Create { .. }, Some(_)) => Exists,
             (Operation::Overwrite { .. }, _) => Done,
-            (Operation::Create { .. } | Delete, _) if !is_unknown && (operation != Delete || state.is_some()) => Done,
+            (Operation::Create { .. } | Delete, _)
+                if !is_unknown && (operation != Delete || state.is_some()) =>
+            {
+                Done
+            }
             (Delete, None) => NotFound,
             (List, Some(_)) => Present,
             (Read, Some(content)) => Found(content),
@@ -395,10 +458,14 @@ fn check_long_histories(count: u64, spread: u64) {
         let statistics = check(&history(&calls)).unwrap_or_else(|error| panic!("{error}"));
         assert!(statistics.unknown > 40 && statistics.configurations < 20_000, "{statistics:?}");
 
-        // Make the last successful read return the first write's content. This is nearly always a violation.
+        // Make the last successful read return the first write's content. This is nearly always a
+        // violation.
         let last_read = calls.iter().rposition(|call| matches!(call.outcome, Found(_))).unwrap();
-        let first_write = calls.iter().position(|call| call.outcome == Done && call.operation != Delete).unwrap();
-        let (Operation::Create { content } | Operation::Overwrite { content }) = calls[first_write].operation else {
+        let first_write =
+            calls.iter().position(|call| call.outcome == Done && call.operation != Delete).unwrap();
+        let (Operation::Create { content } | Operation::Overwrite { content }) =
+            calls[first_write].operation
+        else {
             panic!("a create was looked for")
         };
         calls[last_read].outcome = Found(content);

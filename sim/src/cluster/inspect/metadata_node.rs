@@ -24,7 +24,8 @@ pub(super) fn read(node: &InspectedNode, view: &mut MetadataNodeView) -> Result<
     let applied = state.as_ref().map(|state| inspect::applied(&**state)).transpose();
     let applied = applied.map_err(|error| node.unreadable(error))?.flatten();
 
-    let needs_new_hash = view.state_store != store_name || view.applied != applied || view.state_hash.is_none();
+    let needs_new_hash =
+        view.state_store != store_name || view.applied != applied || view.state_hash.is_none();
     if needs_new_hash {
         view.state_hash = match state {
             Some(state) if applied.is_some() => {
@@ -44,7 +45,8 @@ fn read_log(node: &InspectedNode, view: &mut MetadataNodeView) -> io::Result<()>
     let log = read_new_entries(|first| inspect::log(&disk, first), view)?;
 
     let purged_index = log.purged.map_or(0, |place| place.index);
-    let purged_count = view.entries.iter().take_while(|entry| entry.place.index <= purged_index).count();
+    let purged_count =
+        view.entries.iter().take_while(|entry| entry.place.index <= purged_index).count();
     view.entries.drain(..purged_count);
     view.first_new = view.first_new.saturating_sub(purged_count);
 

@@ -41,15 +41,25 @@ impl ObjectTables {
     /// Inserts a bucket record, or removes it if `exists` is false. Ignores other records.
     pub(super) fn set(&mut self, record: StateRecord, exists: bool) {
         match record {
-            StateRecord::Bucket(directory, bucket) => set_row(&mut self.buckets, directory, bucket, exists),
+            StateRecord::Bucket(directory, bucket) => {
+                set_row(&mut self.buckets, directory, bucket, exists)
+            }
             StateRecord::KeptVersion((bucket, key, Reverse(commit)), row) => {
                 set_row(&mut self.kept, (bucket, key, commit), row, exists);
             }
-            StateRecord::NullVersion(key, commit) => set_row(&mut self.null_versions, key, commit, exists),
-            StateRecord::Multipart(key, upload) => set_row(&mut self.multiparts, key, upload, exists),
+            StateRecord::NullVersion(key, commit) => {
+                set_row(&mut self.null_versions, key, commit, exists)
+            }
+            StateRecord::Multipart(key, upload) => {
+                set_row(&mut self.multiparts, key, upload, exists)
+            }
             StateRecord::Part(key, file) => set_row(&mut self.parts, key, file, exists),
-            StateRecord::EndedMultipart(number, upload) => set_row(&mut self.ended, number, upload, exists),
-            StateRecord::VersionPart(key, part) => set_row(&mut self.version_parts, key, part, exists),
+            StateRecord::EndedMultipart(number, upload) => {
+                set_row(&mut self.ended, number, upload, exists)
+            }
+            StateRecord::VersionPart(key, part) => {
+                set_row(&mut self.version_parts, key, part, exists)
+            }
             StateRecord::GivenUp(created, ()) => set_row(&mut self.abandoned, created, (), exists),
             _ => {}
         }

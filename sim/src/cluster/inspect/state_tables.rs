@@ -1,15 +1,19 @@
 //! The tables of the metadata state, exactly as they are stored.
 //!
-//! This module only decodes rows and joins related ones. It checks nothing: the invariants compare the tables with each other.
+//! This module only decodes rows and joins related ones. It checks nothing: the invariants compare
+//! the tables with each other.
 
 use super::object_tables::ObjectTables;
-use dfs_core::id::{BlobNumber, CommitNumber, GroupIndex, InodeId, NodeId, RequestId, SessionId, UploadNonce};
+use dfs_core::id::{
+    BlobNumber, CommitNumber, GroupIndex, InodeId, NodeId, RequestId, SessionId, UploadNonce,
+};
 use dfs_core::meta::inspect::PastKey;
 use dfs_core::meta::inspect::{
-    BlobRecord, BlobShare, BlobState, ChangeId, ChangeRecord, Charges, Counters, EntryTarget, ExtentRecord, FileClaims,
-    FreedBlob, GroupRecord, InodeBody, InodePlace, InodeRecord, InodeReservation, OldVersion, QueueBounds,
-    ReceiptRecord, RequestRecord, Resource, Retention, SessionRecord, StateRecord, TrashKey, TrashRecord, TreeUsage,
-    UploadRecord, VersionId, VersionLayout, VersionRecord, record,
+    BlobRecord, BlobShare, BlobState, ChangeId, ChangeRecord, Charges, Counters, EntryTarget,
+    ExtentRecord, FileClaims, FreedBlob, GroupRecord, InodeBody, InodePlace, InodeRecord,
+    InodeReservation, OldVersion, QueueBounds, ReceiptRecord, RequestRecord, Resource, Retention,
+    SessionRecord, StateRecord, TrashKey, TrashRecord, TreeUsage, UploadRecord, VersionId,
+    VersionLayout, VersionRecord, record,
 };
 use dfs_core::meta::{NodeRecord, Pairs, StateError};
 use dfs_core::name::NameBytes;
@@ -142,7 +146,9 @@ impl TableReader {
         // Walk the old and the new pairs together. Both are sorted by key.
         for page in pages(store, Bound::Unbounded, Bound::Unbounded) {
             for (key, value) in page? {
-                while let Some((old_key, old_value)) = old_pairs.next_if(|(old_key, _)| *old_key < key) {
+                while let Some((old_key, old_value)) =
+                    old_pairs.next_if(|(old_key, _)| *old_key < key)
+                {
                     tables.set(&old_key, &old_value, false)?;
                 }
 
@@ -183,9 +189,18 @@ impl StateTables {
             let id = record.id(*inode);
             let redundancy = *redundancy;
             let has_name = file.first_link().is_some();
-            let is_partial = matches!(file.place, InodePlace::Trash(key) if key.retention == Retention::Expired);
+            let is_partial =
+                matches!(file.place, InodePlace::Trash(key) if key.retention == Retention::Expired);
             let is_kept = matches!(file.place, InodePlace::Kept(_));
-            Some(StoredVersion { id, record, redundancy, is_old: false, has_name, is_kept, is_partial })
+            Some(StoredVersion {
+                id,
+                record,
+                redundancy,
+                is_old: false,
+                has_name,
+                is_kept,
+                is_partial,
+            })
         });
 
         current_versions.chain(self.old_versions.iter().map(|(id, old)| StoredVersion {
@@ -208,19 +223,29 @@ impl StateTables {
             VersionLayout::Extents(_) => None,
         };
 
-        whole_blob.into_iter().chain(self.extents.range((commit, 0)..=(commit, u64::MAX)).map(|(_, extent)| *extent))
+        whole_blob
+            .into_iter()
+            .chain(self.extents.range((commit, 0)..=(commit, u64::MAX)).map(|(_, extent)| *extent))
     }
 
     /// Returns a version's displaced extents, each with the commit that displaced it.
-    pub fn displaced_of(&self, version: &VersionRecord) -> impl Iterator<Item = (CommitNumber, ExtentRecord)> {
+    pub fn displaced_of(
+        &self,
+        version: &VersionRecord,
+    ) -> impl Iterator<Item = (CommitNumber, ExtentRecord)> {
         let created = version.created;
-        let rows =
-            self.displaced.range((created, 0, CommitNumber(0), 0)..).take_while(move |(key, _)| key.0 == created);
+        let rows = self
+            .displaced
+            .range((created, 0, CommitNumber(0), 0)..)
+            .take_while(move |(key, _)| key.0 == created);
         rows.map(|((_, _, commit, _), extent)| (*commit, *extent))
     }
 
     /// Returns the recent changes of a version.
-    pub fn changes_of(&self, VersionId { inode, created }: VersionId) -> impl Iterator<Item = ChangeId> {
+    pub fn changes_of(
+        &self,
+        VersionId { inode, created }: VersionId,
+    ) -> impl Iterator<Item = ChangeId> {
         let first = ChangeId { inode, before: created, commit: Reverse(CommitNumber(u64::MAX)) };
         let rows = self.changes.range(first..).take_while(move |(id, _)| id.inode == inode);
         rows.filter(move |(_, change)| change.version == created).map(|(id, _)| *id)
@@ -239,8 +264,11 @@ impl StateTables {
             _ => None,
         };
 
-        let other_uses = self.uses.range((blob, VersionId { inode: InodeId(0), created: CommitNumber(0) })..);
-        first.into_iter().chain(other_uses.take_while(move |(number, _)| *number == blob).map(|(_, user)| *user))
+        let other_uses =
+            self.uses.range((blob, VersionId { inode: InodeId(0), created: CommitNumber(0) })..);
+        first
+            .into_iter()
+            .chain(other_uses.take_while(move |(number, _)| *number == blob).map(|(_, user)| *user))
     }
 
     /// True if a named file, an older object version or an upload part uses the blob.
@@ -248,7 +276,9 @@ impl StateTables {
     /// Abandoned versions do not count.
     pub fn has_named_user(&self, blob: BlobNumber) -> bool {
         self.users(blob).any(|VersionId { inode, created }| {
-            let is_listed = |file: &&InodeRecord| matches!(file.place, InodePlace::Linked { .. } | InodePlace::Kept(_));
+            let is_listed = |file: &&InodeRecord| {
+                matches!(file.place, InodePlace::Linked { .. } | InodePlace::Kept(_))
+            };
             let version = self.inodes.get(&inode).filter(is_listed).and_then(InodeRecord::version);
             version.is_some_and(|version| version.created == created)
                 && self.shares.get(&(created, blob)).is_none_or(|share| share.current > 0)
@@ -271,18 +301,31 @@ impl StateTables {
                 set_row(&mut self.file_entries, (parent, name), file, exists);
             }
             Some(StateRecord::Entry((parent, name), EntryTarget::Directory(directory))) => {
-                // Strip the directory's trailing slash. If the slash is missing, add one instead, so that the invariants report a mismatch.
-                let name = name.strip_suffix(b"/").map_or_else(|| NameBytes::concat(&[&name, b"/"]), NameBytes::from);
+                // Strip the directory's trailing slash. If the slash is missing, add one instead,
+                // so that the invariants report a mismatch.
+                let name = name
+                    .strip_suffix(b"/")
+                    .map_or_else(|| NameBytes::concat(&[&name, b"/"]), NameBytes::from);
                 set_row(&mut self.directory_entries, (parent, name), directory, exists);
             }
-            Some(StateRecord::Inode(inode, record)) => set_row(&mut self.inodes, inode, record, exists),
+            Some(StateRecord::Inode(inode, record)) => {
+                set_row(&mut self.inodes, inode, record, exists)
+            }
             Some(StateRecord::Link(link, ())) => set_key(&mut self.links, link, exists),
-            Some(StateRecord::InodeReservation((_, first), ids)) => set_row(&mut self.reservations, first, ids, exists),
-            Some(StateRecord::Extent(key, extent)) => set_row(&mut self.extents, key, extent, exists),
+            Some(StateRecord::InodeReservation((_, first), ids)) => {
+                set_row(&mut self.reservations, first, ids, exists)
+            }
+            Some(StateRecord::Extent(key, extent)) => {
+                set_row(&mut self.extents, key, extent, exists)
+            }
             Some(StateRecord::Range(key, count)) => set_row(&mut self.ranges, key, count, exists),
             Some(StateRecord::Share(key, share)) => set_row(&mut self.shares, key, share, exists),
-            Some(StateRecord::Change(key, change)) => set_row(&mut self.changes, key, change, exists),
-            Some(StateRecord::Displaced(key, extent)) => set_row(&mut self.displaced, key, extent, exists),
+            Some(StateRecord::Change(key, change)) => {
+                set_row(&mut self.changes, key, change, exists)
+            }
+            Some(StateRecord::Displaced(key, extent)) => {
+                set_row(&mut self.displaced, key, extent, exists)
+            }
             Some(StateRecord::OldVersion((inode, created), old)) => {
                 set_row(&mut self.old_versions, VersionId { inode, created }, old, exists);
             }
@@ -297,14 +340,22 @@ impl StateTables {
             Some(StateRecord::Use((blob, Reverse(inode), Reverse(created)), ())) => {
                 set_key(&mut self.uses, (blob, VersionId { inode, created }), exists);
             }
-            Some(StateRecord::Upload(nonce, upload)) => set_row(&mut self.uploads, nonce, upload, exists),
+            Some(StateRecord::Upload(nonce, upload)) => {
+                set_row(&mut self.uploads, nonce, upload, exists)
+            }
             Some(StateRecord::OpenUpload((name, Reverse(blob)), ())) => {
                 set_key(&mut self.open_uploads, (name, blob), exists)
             }
-            Some(StateRecord::Abandoned(number, blob)) => set_row(&mut self.abandoned, number, blob, exists),
-            Some(StateRecord::Group(group, record)) => set_row(&mut self.groups, group, record, exists),
+            Some(StateRecord::Abandoned(number, blob)) => {
+                set_row(&mut self.abandoned, number, blob, exists)
+            }
+            Some(StateRecord::Group(group, record)) => {
+                set_row(&mut self.groups, group, record, exists)
+            }
             Some(StateRecord::Node(id, node)) => set_row(&mut self.nodes, id, node, exists),
-            Some(StateRecord::Request(request, record)) => set_row(&mut self.requests, request, record, exists),
+            Some(StateRecord::Request(request, record)) => {
+                set_row(&mut self.requests, request, record, exists)
+            }
             Some(StateRecord::RequestOrder(number, request)) => {
                 set_row(&mut self.request_order, number, request, exists);
             }
@@ -314,23 +365,39 @@ impl StateTables {
             Some(StateRecord::RepairNeed((need, (blob, group)), ())) => {
                 set_key(&mut self.repair_needs, (need, blob, group), exists);
             }
-            Some(StateRecord::Freed(number, blob)) => set_row(&mut self.freed, number, blob, exists),
-            Some(StateRecord::Receipt(number, receipt)) => set_row(&mut self.receipts, number, receipt, exists),
-            Some(StateRecord::Session(id, session)) => set_row(&mut self.sessions, id, session, exists),
-            Some(StateRecord::ExpiredSession(id, _)) => set_key(&mut self.expired_sessions, id, exists),
+            Some(StateRecord::Freed(number, blob)) => {
+                set_row(&mut self.freed, number, blob, exists)
+            }
+            Some(StateRecord::Receipt(number, receipt)) => {
+                set_row(&mut self.receipts, number, receipt, exists)
+            }
+            Some(StateRecord::Session(id, session)) => {
+                set_row(&mut self.sessions, id, session, exists)
+            }
+            Some(StateRecord::ExpiredSession(id, _)) => {
+                set_key(&mut self.expired_sessions, id, exists)
+            }
             Some(StateRecord::Past(key, _)) => set_key(&mut self.past_rows, key, exists),
             Some(StateRecord::PastUse(key, ())) => set_key(&mut self.past_uses, key, exists),
-            Some(StateRecord::Claims(inode, claims)) => set_row(&mut self.claims, inode, claims, exists),
+            Some(StateRecord::Claims(inode, claims)) => {
+                set_row(&mut self.claims, inode, claims, exists)
+            }
             Some(StateRecord::ClaimedBy(claim, ())) => set_key(&mut self.claimed_by, claim, exists),
-            Some(StateRecord::Usage(directory, usage)) => set_row(&mut self.usage, directory, usage, exists),
-            Some(StateRecord::Subdirectory(key, ())) => set_key(&mut self.subdirectories, key, exists),
+            Some(StateRecord::Usage(directory, usage)) => {
+                set_row(&mut self.usage, directory, usage, exists)
+            }
+            Some(StateRecord::Subdirectory(key, ())) => {
+                set_key(&mut self.subdirectories, key, exists)
+            }
             Some(StateRecord::Charge(directory, record)) => {
                 set_row(&mut self.charges, directory, record.charges, exists)
             }
             Some(StateRecord::Allotment((user, Resource::UnreportedBytes), bytes)) => {
                 set_row(&mut self.unreported, user, bytes, exists)
             }
-            Some(StateRecord::QueueBounds(queue, bounds)) => set_row(&mut self.queues, queue, bounds, exists),
+            Some(StateRecord::QueueBounds(queue, bounds)) => {
+                set_row(&mut self.queues, queue, bounds, exists)
+            }
             Some(other) => self.objects.set(other, exists),
             None => {}
         }

@@ -1,9 +1,12 @@
-//! Reads a storage node's chunk records incrementally: only the changed parts of segment files are read again.
+//! Reads a storage node's chunk records incrementally: only the changed parts of segment files are
+//! read again.
 
 use super::{InspectedNode, RecordKey, StorageNodeView, VERIFIED};
 use crate::check::verdict::Failure;
 use crate::world::disk::{DurableDisk, DurableFile, JournalPosition};
-use dfs_engine::chunk_store::inspect::{Owner, Position, SegmentReader, StoredRecord, owner, segment_path, segments};
+use dfs_engine::chunk_store::inspect::{
+    Owner, Position, SegmentReader, StoredRecord, owner, segment_path, segments,
+};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -33,7 +36,11 @@ struct FoundRecord {
 
 impl StoreReader {
     /// Updates `view` with everything that has changed on the node.
-    pub fn read(&mut self, node: &InspectedNode, view: &mut StorageNodeView) -> Result<(), Failure> {
+    pub fn read(
+        &mut self,
+        node: &InspectedNode,
+        view: &mut StorageNodeView,
+    ) -> Result<(), Failure> {
         view.name = node.name.to_string();
         view.new_records.clear();
         self.read_disk(&node.disk.durable(), view).map_err(|error| node.unreadable(error))
@@ -57,8 +64,10 @@ impl StoreReader {
 
         for number in numbers {
             let file = disk.file(&segment_path(number))?;
-            let cached_segment =
-                self.segments.remove(&number).filter(|cached_segment| cached_segment.file.is_same_file(&file));
+            let cached_segment = self
+                .segments
+                .remove(&number)
+                .filter(|cached_segment| cached_segment.file.is_same_file(&file));
             has_changed |= cached_segment.is_none();
             let mut segment = cached_segment.unwrap_or_else(|| Segment::new(file));
             has_changed |= segment.read(owner, number, &mut view.new_records)?;
@@ -73,7 +82,9 @@ impl StoreReader {
 }
 
 /// Returns the last intact record for each key, or else its last damaged record.
-fn latest_by_key<'s>(segments: impl Iterator<Item = &'s Segment>) -> BTreeMap<RecordKey, StoredRecord> {
+fn latest_by_key<'s>(
+    segments: impl Iterator<Item = &'s Segment>,
+) -> BTreeMap<RecordKey, StoredRecord> {
     let mut records: BTreeMap<_, StoredRecord> = BTreeMap::new();
     for FoundRecord { record, .. } in segments.flat_map(|segment| &segment.records) {
         let previous = records.get(&record.key);
@@ -93,7 +104,12 @@ impl Segment {
     /// Reads the segment's changes, and adds the changed records to `new_records`.
     ///
     /// Returns true if any record was added, changed or removed.
-    fn read(&mut self, owner: Owner, segment: u32, new_records: &mut Vec<StoredRecord>) -> io::Result<bool> {
+    fn read(
+        &mut self,
+        owner: Owner,
+        segment: u32,
+        new_records: &mut Vec<StoredRecord>,
+    ) -> io::Result<bool> {
         let (changes, position) = self.file.changes_since(self.position);
         let end = self.file.written_end();
         let old_end = self.end;
@@ -110,13 +126,18 @@ impl Segment {
         let mut offset = 0;
         let mut reader = None;
 
-        // A record at the end of the file may read differently once the end has moved, even if its bytes are the same.
-        let is_unchanged = |bytes: Range<u64>| bytes.end <= end.min(old_end) && !overlaps(&changes, &bytes);
+        // A record at the end of the file may read differently once the end has moved, even if its
+        // bytes are the same.
+        let is_unchanged =
+            |bytes: Range<u64>| bytes.end <= end.min(old_end) && !overlaps(&changes, &bytes);
 
         loop {
-            // Reuse old records for as long as they continue at `offset` and their bytes are unchanged.
+            // Reuse old records for as long as they continue at `offset` and their bytes are
+            // unchanged.
             while candidates.next_if(|old| old.from < offset).is_some() {}
-            while let Some(old) = candidates.next_if(|old| old.from == offset && is_unchanged(offset..old.record.end)) {
+            while let Some(old) =
+                candidates.next_if(|old| old.from == offset && is_unchanged(offset..old.record.end))
+            {
                 self.records.push(*old);
                 offset = old.record.end;
                 reused_count += 1;
@@ -129,7 +150,10 @@ impl Segment {
                 Some(reader) => reader,
                 none => none.insert(SegmentReader::new(&self.file, owner, from)?),
             };
-            let Some(record) = VERIFIED.with_borrow_mut(|verified| reader.next_record(verified))? else { break };
+            let Some(record) = VERIFIED.with_borrow_mut(|verified| reader.next_record(verified))?
+            else {
+                break;
+            };
             self.records.push(FoundRecord { from: offset, record });
             new_records.push(record);
             offset = record.end;

@@ -14,14 +14,17 @@ use dfs_client::UploadRequest;
 use dfs_core::checksum::ChunkSums;
 use dfs_core::id::{BlobNumber, ClusterId, Epoch, OperationId, RequestId, UploadNonce};
 use dfs_core::meta::Caller;
-use dfs_core::meta::{self, CheckedCommit, CheckedUpload, CreateUpload, Entry, Initialise, Proposal};
+use dfs_core::meta::{
+    self, CheckedCommit, CheckedUpload, CreateUpload, Entry, Initialise, Proposal,
+};
 use dfs_core::name::FileName;
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::{ClusterTime, FileTime, WallTime};
 use dfs_core::token::TokenSecret;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{
-    CommitTarget, CreateBlob, DeleteFile, Expect, FileAttributes, FilePath, FinishedUpload, RequestKey, UploadTarget,
+    CommitTarget, CreateBlob, DeleteFile, Expect, FileAttributes, FilePath, FinishedUpload,
+    RequestKey, UploadTarget,
 };
 use dfs_engine::chunk_store::conformance::{Place, chunk, content, open, put};
 use dfs_engine::chunk_store::inspect::RecordCondition;
@@ -54,7 +57,12 @@ impl InspectedStore {
         };
 
         let node = InspectedNode { name: NodeName::storage(NodeId(1)), disk, stores, runs: true };
-        InspectedStore { node, inspector: Inspector::default(), store: open(place).await, _machine: machine }
+        InspectedStore {
+            node,
+            inspector: Inspector::default(),
+            store: open(place).await,
+            _machine: machine,
+        }
     }
 
     /// Stores the test chunk with this number.
@@ -98,8 +106,10 @@ async fn only_new_records_are_read_again() {
     let view = fixture.inspect();
     assert_eq!((keys(&view.new_records), view.records.len()), (vec![key(3)], 3));
 
-    let full_view =
-        fixture.inspector.inspect(std::slice::from_ref(&fixture.node), InspectionDepth::Everything).unwrap();
+    let full_view = fixture
+        .inspector
+        .inspect(std::slice::from_ref(&fixture.node), InspectionDepth::Everything)
+        .unwrap();
     assert_eq!(keys(&full_view.storage[&NodeId(1)].new_records), [key(1), key(2), key(3)]);
 }
 
@@ -108,7 +118,9 @@ async fn a_record_is_seen_as_soon_as_it_is_durable() {
     let mut fixture = InspectedStore::new().await;
     fixture.put(1).await;
 
-    let BeginWrite::Write(mut writer) = fixture.store.begin_write(chunk(2), Epoch(1), SIZE).await.unwrap() else {
+    let BeginWrite::Write(mut writer) =
+        fixture.store.begin_write(chunk(2), Epoch(1), SIZE).await.unwrap()
+    else {
         panic!("the chunk is new");
     };
     let bytes = content(2, SIZE);
@@ -122,7 +134,11 @@ async fn a_record_is_seen_as_soon_as_it_is_durable() {
 
     let view = fixture.inspect();
     assert_eq!(view.records.len(), 3);
-    assert!([1, 2, 3].iter().all(|number| view.records[&key(*number)].whole() == Some(checksum(*number))));
+    assert!(
+        [1, 2, 3]
+            .iter()
+            .all(|number| view.records[&key(*number)].whole() == Some(checksum(*number)))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -189,7 +205,8 @@ fn only_new_log_entries_are_read_unless_the_log_has_changed() {
             hash: Digest::of(&[*term as u8, *index as u8]),
         };
         let read = |first| {
-            let entries = entries.iter().map(entry).filter(|entry| entry.place.index >= first).collect();
+            let entries =
+                entries.iter().map(entry).filter(|entry| entry.place.index >= first).collect();
             Ok(StoredLog { entries, ..StoredLog::default() })
         };
 
@@ -257,14 +274,27 @@ fn only_changed_pairs_of_a_state_are_read() {
         let target = UploadTarget::Create(path(name));
         let nonce = UploadNonce(number.into());
         let chunk_size = ChunkSize::default();
-        let request =
-            CreateBlob { target, nonce, chunk_size, size_hint: Some(0), replication: None, source_time: None };
+        let request = CreateBlob {
+            target,
+            nonce,
+            chunk_size,
+            size_hint: Some(0),
+            replication: None,
+            source_time: None,
+        };
         assert_eq!(apply(CreateUpload::new(request, Vec::new(), 7).into()).open_uploads.len(), 1);
 
-        let upload =
-            CheckedUpload::Open(FinishedUpload { blob: BlobNumber(number), nonce, size: 0, reports: Vec::new() });
+        let upload = CheckedUpload::Open(FinishedUpload {
+            blob: BlobNumber(number),
+            nonce,
+            size: 0,
+            reports: Vec::new(),
+        });
         let target = CommitTarget::Path(path(name), FileAttributes::from(time).into());
-        let commit = CheckedCommit { upload: Some(upload), ..CheckedCommit::whole(target, Expect::Absent, 0) };
+        let commit = CheckedCommit {
+            upload: Some(upload),
+            ..CheckedCommit::whole(target, Expect::Absent, 0)
+        };
         let state = apply(key(number.into()).of(commit).into());
         assert_eq!((state.uploads.len(), state.file_entries.len() as u64), (0, number));
     }
@@ -290,13 +320,21 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
     let tally = Tally::default();
     let mut invariants = Invariants::new();
     let nodes = |cluster: &Cluster| cluster.members().map(InspectedNode::of).collect::<Vec<_>>();
-    let empty_truth = GroundTruth { acknowledged: &[], destroyed: &DestroyedCopies::default(), loads: &[] };
+    let empty_truth =
+        GroundTruth { acknowledged: &[], destroyed: &DestroyedCopies::default(), loads: &[] };
     invariants.check(&nodes(&cluster), InspectionDepth::Changes, empty_truth, &tally).unwrap();
 
     cluster.start().await.unwrap();
     cluster.initialise(0, ClusterSettings::default()).await.unwrap();
-    let serves =
-        async || user.client().admin().status().await.ok().filter(|status| status.storage_alive == 3).map(drop);
+    let serves = async || {
+        user.client()
+            .admin()
+            .status()
+            .await
+            .ok()
+            .filter(|status| status.storage_alive == 3)
+            .map(drop)
+    };
     cluster.wait_for("a cluster that serves", serves).await.unwrap();
     invariants.check(&nodes(&cluster), InspectionDepth::Changes, empty_truth, &tally).unwrap();
 
@@ -309,7 +347,8 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
     // An acknowledged file that the metadata does not know is a violation.
     acknowledged.push(AcknowledgedFile { blob: Some(BlobNumber(99)), ..acknowledged[0].clone() });
     let truth = GroundTruth { acknowledged: &acknowledged, ..empty_truth };
-    let failure = invariants.check(&nodes(&cluster), InspectionDepth::Changes, truth, &tally).unwrap_err();
+    let failure =
+        invariants.check(&nodes(&cluster), InspectionDepth::Changes, truth, &tally).unwrap_err();
     assert_eq!(failure.guarantee, guarantee, "metadata does not know the file: {failure}");
     acknowledged.pop();
 
@@ -348,7 +387,8 @@ async fn a_real_cluster_keeps_the_invariants_and_every_loss_is_noticed() {
     let index = inspected_nodes.iter().position(|node| node.name.role == Role::Storage).unwrap();
     let before = whole_records(&inspected_nodes[index].disk.durable()).unwrap();
     inspected_nodes[index].disk = SimDisk::new(Seed::new(0));
-    let failure = invariants.check(&inspected_nodes, InspectionDepth::Changes, truth, &tally).unwrap_err();
+    let failure =
+        invariants.check(&inspected_nodes, InspectionDepth::Changes, truth, &tally).unwrap_err();
     assert_eq!(failure.guarantee, "counted-copies-are-durable", "{failure}");
 
     let mut destroyed = DestroyedCopies::default();

@@ -65,7 +65,10 @@ impl TestCluster {
         damage(&disk, &path, offset)?;
 
         self.tally.fault(kind.name());
-        self.trace.record(kind.name(), format_args!("{node} chunk {blob}:{index} at {path} byte {offset}"));
+        self.trace.record(
+            kind.name(),
+            format_args!("{node} chunk {blob}:{index} at {path} byte {offset}"),
+        );
         self.losses.record(node.id, &old_records, &whole_records(&*disk.durable_copy().mount())?);
         Ok(ByteLocation { path, offset })
     }
@@ -80,7 +83,8 @@ impl TestCluster {
         let number = numbers[usize::try_from(self.random.within(0..=last as u64))?];
 
         let end = disk.file(&segment_path(number))?.written_end();
-        let length = if self.random.chance(HALF_PPM) { Some(self.random.within(0..=end)) } else { None };
+        let length =
+            if self.random.chance(HALF_PPM) { Some(self.random.within(0..=end)) } else { None };
         self.cut_segment(node, number, length)
     }
 

@@ -1,8 +1,9 @@
 //! Compares what `status` reports with what the simulator knows.
 //!
-//! The simulator looks for *defects* in the machines' data: a chunk with no intact replica or with all replicas on one host,
-//! a stuck Raft log, a full disk, and overdue backups. The leader gets some time to notice a
-//! defect. After that, it must not report the cluster as healthy. The simulator only requests the status while a defect exists.
+//! The simulator looks for *defects* in the machines' data: a chunk with no intact replica or with
+//! all replicas on one host, a stuck Raft log, a full disk, and overdue backups. The leader gets
+//! some time to notice a defect. After that, it must not report the cluster as healthy. The
+//! simulator only requests the status while a defect exists.
 
 use super::TestCluster;
 use crate::check::verdict::{AnyError, Failure, Verdict};
@@ -68,12 +69,16 @@ impl Defect {
     /// Returns true if the summary should show this defect, and does not.
     fn is_hidden_by(self, summary: &ClusterSummary) -> bool {
         match self {
-            Defect::NoIntactCopy(_) | Defect::OnOneHost(_) | Defect::BackupBehind { .. } => summary.is_healthy(),
-            // Require full membership: after a recovery, the other nodes are not Raft members until they rejoin.
+            Defect::NoIntactCopy(_) | Defect::OnOneHost(_) | Defect::BackupBehind { .. } => {
+                summary.is_healthy()
+            }
+            // Require full membership: after a recovery, the other nodes are not Raft members until
+            // they rejoin.
             Defect::StuckLog { nodes, .. } | Defect::FullMetadataDisk { nodes, .. } => {
                 summary.is_healthy() && nodes <= summary.metadata_nodes as usize
             }
-            // The node may still have free space in its segments. But if it refuses chunks, the summary must say why.
+            // The node may still have free space in its segments. But if it refuses chunks, the
+            // summary must say why.
             Defect::FullStorageDisk(node) => {
                 let refuses_while_active = summary
                     .storage_troubled
@@ -82,7 +87,9 @@ impl Defect {
                     .map(|status| (status.health, status.mode))
                     .eq([(Health::Alive, NodeMode::Active)]);
                 let explains_refusal = |problem: &Problem| match problem {
-                    Problem::StorageDisksFull(nodes) | Problem::StorageDisksHang(nodes) => nodes.contains(&node),
+                    Problem::StorageDisksFull(nodes) | Problem::StorageDisksHang(nodes) => {
+                        nodes.contains(&node)
+                    }
                     _ => false,
                 };
 
@@ -95,11 +102,13 @@ impl Defect {
     fn grace_period(self) -> Duration {
         match self {
             Defect::BackupBehind { interval, .. } => 2 * interval + BACKUP_LATE,
-            // A node checks its disk every ten seconds, and the leader polls it as often. Also allow for a change of leader.
+            // A node checks its disk every ten seconds, and the leader polls it as often. Also
+            // allow for a change of leader.
             Defect::FullMetadataDisk { .. } => 4 * ASK_INTERVAL,
-            Defect::NoIntactCopy(_) | Defect::StuckLog { .. } | Defect::OnOneHost(_) | Defect::FullStorageDisk(_) => {
-                ASK_INTERVAL
-            }
+            Defect::NoIntactCopy(_)
+            | Defect::StuckLog { .. }
+            | Defect::OnOneHost(_)
+            | Defect::FullStorageDisk(_) => ASK_INTERVAL,
         }
     }
 }
@@ -115,8 +124,12 @@ impl fmt::Display for Defect {
             Defect::FullMetadataDisk { node, .. } => {
                 write!(f, "the disk of {} is nearly full", NodeName::metadata(*node))
             }
-            Defect::FullStorageDisk(node) => write!(f, "the disk of {} is full", NodeName::storage(*node)),
-            Defect::BackupBehind { last, .. } => write!(f, "the newest backup ends with entry {last:?}"),
+            Defect::FullStorageDisk(node) => {
+                write!(f, "the disk of {} is full", NodeName::storage(*node))
+            }
+            Defect::BackupBehind { last, .. } => {
+                write!(f, "the newest backup ends with entry {last:?}")
+            }
         }
     }
 }
@@ -144,8 +157,11 @@ impl KnownDefects {
             return Ok(());
         }
 
-        let summary = timeout(SUMMARY_WAIT, client.admin().status()).await.ok().and_then(Result::ok);
-        for (defect, times) in self.0.borrow_mut().iter_mut().filter(|(_, times)| times.ask_at <= now) {
+        let summary =
+            timeout(SUMMARY_WAIT, client.admin().status()).await.ok().and_then(Result::ok);
+        for (defect, times) in
+            self.0.borrow_mut().iter_mut().filter(|(_, times)| times.ask_at <= now)
+        {
             times.ask_at = now + ASK_INTERVAL;
 
             let is_hidden = summary.as_ref().is_some_and(|summary| defect.is_hidden_by(summary));
@@ -187,7 +203,8 @@ impl TestCluster {
         tracked_defects.retain(|defect, _| defects.contains(defect));
         self.tally.checked(STATUS_IS_HONEST, tracked_defects.len() as u64);
         for defect in defects {
-            let times = DefectTimes { ask_at: Instant::now() + defect.grace_period(), hidden_since: None };
+            let times =
+                DefectTimes { ask_at: Instant::now() + defect.grace_period(), hidden_since: None };
             tracked_defects.entry(defect).or_insert(times);
         }
         Ok(())
@@ -196,7 +213,8 @@ impl TestCluster {
     /// Finds the metadata nodes whose logs lack committed entries.
     fn stuck_logs(view: &ClusterView) -> BTreeSet<Defect> {
         let commit_index = view.newest_state.as_ref().map(|state| state.applied.index);
-        let log_ends = view.metadata.iter().map(|(node, log)| (*node, log.last().map(|last| last.index)));
+        let log_ends =
+            view.metadata.iter().map(|(node, log)| (*node, log.last().map(|last| last.index)));
         log_ends
             .filter(|(_, last)| *last < commit_index)
             .map(|(node, last)| Defect::StuckLog { node, last, nodes: view.metadata.len() })
@@ -210,7 +228,8 @@ impl TestCluster {
 
         let mut defects = Vec::new();
         for chunk_info in state.chunks.values() {
-            let mut locations = chunk_info.holders.iter().filter_map(|node| Some(&nodes.get(node)?.location));
+            let mut locations =
+                chunk_info.holders.iter().filter_map(|node| Some(&nodes.get(node)?.location));
             let Some(location) = locations.next() else { continue };
             if locations.any(|other| other != location) {
                 continue;
@@ -220,9 +239,13 @@ impl TestCluster {
             let Some(record) = state.tables.blobs.get(&blob) else { continue };
             let replication = usize::from(record.copies());
             let is_replicated = replication >= 2 && chunk_info.holders.len() >= replication;
-            let has_other_host = nodes.values().any(|node| node.mode.stays() && node.location != *location);
+            let has_other_host =
+                nodes.values().any(|node| node.mode.stays() && node.location != *location);
             if is_replicated && has_other_host && state.tables.has_named_user(blob) {
-                defects.push(Defect::OnOneHost(RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch }));
+                defects.push(Defect::OnOneHost(RecordKey {
+                    chunk: chunk_info.chunk,
+                    epoch: chunk_info.epoch,
+                }));
             }
         }
 
@@ -249,8 +272,11 @@ impl TestCluster {
     /// Returns a defect if the newest backup on any storage node lacks committed entries.
     fn backup_behind(&self, view: &ClusterView) -> Option<Defect> {
         let state = view.newest_state.as_ref()?;
-        let listings =
-            self.cluster.storage.iter().filter_map(|member| member.machine().disk().durable().list("backups").ok());
+        let listings = self
+            .cluster
+            .storage
+            .iter()
+            .filter_map(|member| member.machine().disk().durable().list("backups").ok());
 
         // A backup's name consists of its history number and the index of its last log entry.
         let newest_name = listings.flatten().filter(|name| name.ends_with(".backup")).max();
@@ -271,9 +297,10 @@ impl TestCluster {
         let mut defects = Vec::new();
         for chunk_info in state.chunks.values() {
             let key = RecordKey { chunk: chunk_info.chunk, epoch: chunk_info.epoch };
-            let mut is_lost = chunk_info.holders.iter().all(|node| self.losses.contains(*node, &key))
-                && state.tables.has_named_user(key.chunk.blob.number)
-                && chunk_info.holders.iter().all(|node| bad_replicas.contains(&(*node, key)));
+            let mut is_lost =
+                chunk_info.holders.iter().all(|node| self.losses.contains(*node, &key))
+                    && state.tables.has_named_user(key.chunk.blob.number)
+                    && chunk_info.holders.iter().all(|node| bad_replicas.contains(&(*node, key)));
 
             // Confirm the loss on the disks, because a holder may have an intact replica again.
             for node in &chunk_info.holders {
@@ -294,14 +321,24 @@ impl TestCluster {
 
     /// Returns the replicas that a receipt in any Raft log reports as damaged or missing.
     fn reported_bad_replicas(&self) -> BTreeSet<(NodeId, RecordKey)> {
-        let logs = self.cluster.metadata.iter().map(|member| command_entries(&member.machine().disk().durable(), 0));
+        let logs = self
+            .cluster
+            .metadata
+            .iter()
+            .map(|member| command_entries(&member.machine().disk().durable(), 0));
 
         let mut replicas = BTreeSet::new();
         for entry in logs.filter_map(Result::ok).flatten() {
             let Command::RecordReceipts(reports) = entry.command else { continue };
             for receipt in &reports.receipts {
-                if matches!(receipt.outcome, OrderOutcome::SourceDamaged | OrderOutcome::SourceMissing) {
-                    replicas.insert((reports.reporter, RecordKey { chunk: receipt.chunk, epoch: receipt.epoch }));
+                if matches!(
+                    receipt.outcome,
+                    OrderOutcome::SourceDamaged | OrderOutcome::SourceMissing
+                ) {
+                    replicas.insert((
+                        reports.reporter,
+                        RecordKey { chunk: receipt.chunk, epoch: receipt.epoch },
+                    ));
                 }
             }
         }

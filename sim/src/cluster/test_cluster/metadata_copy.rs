@@ -1,7 +1,8 @@
 //! Faults in a metadata node's data directory: rollbacks, clones and damaged snapshot files.
 //!
-//! If a rolled-back node votes before the rollback can be detected, committed entries may be lost. No protocol can prevent that, so
-//! random runs avoid this case and still require all invariants to hold.
+//! If a rolled-back node votes before the rollback can be detected, committed entries may be lost.
+//! No protocol can prevent that, so random runs avoid this case and still require all invariants to
+//! hold.
 
 use super::damage::FLIPPED_BIT;
 use super::{POLL_INTERVAL, TestCluster};
@@ -30,12 +31,15 @@ impl TestCluster {
         self.cluster.member_mut(node)?.crash(Crash::Power);
         let Some(image) = self.snapshots.get(&node) else { return Ok(()) };
 
-        let last_entry = |log: &StoredLog| log.entries.last().map(|entry| entry.place).or(log.purged);
+        let last_entry =
+            |log: &StoredLog| log.entries.last().map(|entry| entry.place).or(log.purged);
         let own_log = log_of(self.machine(node)?.disk())?;
-        let mut is_safe = own_log.vote.is_some_and(|vote| vote.won) && log_of(image.disk())?.log == own_log.log;
+        let mut is_safe =
+            own_log.vote.is_some_and(|vote| vote.won) && log_of(image.disk())?.log == own_log.log;
         for other in self.cluster.metadata.iter().filter(|other| other.name() != node) {
             let other_log = log_of(other.machine().disk())?;
-            is_safe &= other_log.vote == own_log.vote && last_entry(&other_log) >= last_entry(&own_log);
+            is_safe &=
+                other_log.vote == own_log.vote && last_entry(&other_log) >= last_entry(&own_log);
         }
 
         if is_safe {
@@ -49,7 +53,10 @@ impl TestCluster {
     ///
     /// Does nothing if another fault affects the node.
     pub(super) async fn clone_running(&mut self, node: NodeName) -> Verdict {
-        let mut faults = self.faults.iter().filter(|fault| fault.node == node || fault.kind == FaultKind::Blackout);
+        let mut faults = self
+            .faults
+            .iter()
+            .filter(|fault| fault.node == node || fault.kind == FaultKind::Blackout);
         let original = self.cluster.member(node)?;
         // The list already contains this fault.
         let has_other_fault = faults.nth(1).is_some();
@@ -57,22 +64,30 @@ impl TestCluster {
             return Ok(());
         }
 
-        // Skip a node whose clock is behind, because it may reject the clone's certificate. Clocks stay wrong until all faults are healed.
+        // Skip a node whose clock is behind, because it may reject the clone's certificate. Clocks
+        // stay wrong until all faults are healed.
         if original.machine().wall_clock().skew_ms() < 0 {
             return Ok(());
         }
 
         let image = original.machine().snapshot();
-        // Skip a node that has never voted or followed a leader: its log does not belong to a Raft member yet.
+        // Skip a node that has never voted or followed a leader: its log does not belong to a Raft
+        // member yet.
         if log_of(image.disk())?.vote.is_none() {
             return Ok(());
         }
 
         self.start_copy(node, &image).await?;
         let start = Instant::now();
-        while log_of(self.clones[&node].machine().disk())?.log == log_of(self.machine(node)?.disk())?.log {
+        while log_of(self.clones[&node].machine().disk())?.log
+            == log_of(self.machine(node)?.disk())?.log
+        {
             if start.elapsed() > SETTLE_TIMEOUT {
-                return Err(Failure::liveness(ONE_PROCESS_PER_LOG, format!("{node} runs twice with one log")).into());
+                return Err(Failure::liveness(
+                    ONE_PROCESS_PER_LOG,
+                    format!("{node} runs twice with one log"),
+                )
+                .into());
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -86,7 +101,11 @@ impl TestCluster {
     /// # Errors
     /// No data was saved, or the process does not start.
     pub async fn start_clone(&mut self, node: NodeName) -> Verdict {
-        let image = self.snapshots.get(&node).ok_or_else(|| format!("no data of {node} was saved"))?.clone();
+        let image = self
+            .snapshots
+            .get(&node)
+            .ok_or_else(|| format!("no data of {node} was saved"))?
+            .clone();
         self.start_copy(node, &image).await
     }
 

@@ -17,7 +17,8 @@ impl TestCluster {
         let (address, _) = self.address_and_process(fault.node)?;
         let other_nodes = |same_role_only: bool| -> Vec<IpAddr> {
             let members = self.cluster.members().filter(|member| {
-                member.name() != fault.node && (!same_role_only || member.name().role == fault.node.role)
+                member.name() != fault.node
+                    && (!same_role_only || member.name().role == fault.node.role)
             });
             members.map(|member| member.machine().address()).collect()
         };

@@ -32,7 +32,11 @@ impl TestCluster {
             }
 
             if start.elapsed() > FREED_WITHIN {
-                return Err(Failure::liveness(PARTS_ARE_FREED, format!("{rows:?} rows of uploads are left")).into());
+                return Err(Failure::liveness(
+                    PARTS_ARE_FREED,
+                    format!("{rows:?} rows of uploads are left"),
+                )
+                .into());
             }
             sleep(Duration::from_secs(5)).await;
         }

@@ -14,12 +14,26 @@ impl TestCluster {
     /// Recovers the metadata on a stopped node, and treats all other metadata nodes as lost.
     ///
     /// The recovered cluster accepts the key of `admin` immediately.
-    pub async fn recover_metadata(&mut self, node: NodeName, source: RecoverySource, admin: &User) -> Verdict {
+    pub async fn recover_metadata(
+        &mut self,
+        node: NodeName,
+        source: RecoverySource,
+        admin: &User,
+    ) -> Verdict {
         self.trace.record("recovery", format_args!("{node}"));
 
-        let lost_nodes = self.cluster.metadata.iter().map(Member::id).filter(|other| *other != node.id).collect();
-        let admin =
-            RecoveryAdmin { key: admin.client().key_id(), name: admin.client().identity().name.clone(), host: None };
+        let lost_nodes = self
+            .cluster
+            .metadata
+            .iter()
+            .map(Member::id)
+            .filter(|other| *other != node.id)
+            .collect();
+        let admin = RecoveryAdmin {
+            key: admin.client().key_id(),
+            name: admin.client().identity().name.clone(),
+            host: None,
+        };
         self.cluster.member_mut(node)?.recover_metadata(source, lost_nodes, Some(admin)).await
     }
 
@@ -36,15 +50,22 @@ impl TestCluster {
 
     /// Returns the intact chunks of each storage node.
     pub fn stored_chunks(&self) -> Result<Vec<WholeRecords>, Failure> {
-        self.cluster.storage.iter().map(|node| whole_records(&node.machine().disk().durable())).collect()
+        self.cluster
+            .storage
+            .iter()
+            .map(|node| whole_records(&node.machine().disk().durable()))
+            .collect()
     }
 
     /// Resets the invariants after a recovery from older metadata.
     ///
-    /// That metadata may list surplus replicas that were deleted after [`TestCluster::stored_chunks`] returned `old_chunks`. They count as destroyed.
+    /// That metadata may list surplus replicas that were deleted after
+    /// [`TestCluster::stored_chunks`] returned `old_chunks`. They count as destroyed.
     pub fn forget_history(&mut self, old_chunks: &[WholeRecords]) -> Verdict {
         let new_chunks = self.stored_chunks()?;
-        for ((node, old_records), new_records) in self.cluster.storage.iter().zip(old_chunks).zip(new_chunks) {
+        for ((node, old_records), new_records) in
+            self.cluster.storage.iter().zip(old_chunks).zip(new_chunks)
+        {
             self.losses.record(node.id(), old_records, &new_records);
         }
 

@@ -44,7 +44,11 @@ impl TestCluster {
     pub(super) fn slow_down(&mut self, Fault { kind, node, .. }: Fault) -> Verdict {
         match kind {
             FaultKind::NarrowLink => {
-                let kilobits = if self.random.chance(HALF_PPM) { 1_000 } else { self.random.within(1_000..=10_000) };
+                let kilobits = if self.random.chance(HALF_PPM) {
+                    1_000
+                } else {
+                    self.random.within(1_000..=10_000)
+                };
                 self.narrow_link(node, kilobits)?;
             }
             FaultKind::Starved => {
@@ -83,14 +87,18 @@ impl TestCluster {
     }
 
     /// Returns a node's or a user's address, and its process if it is running.
-    pub(super) fn address_and_process(&self, node: NodeName) -> Result<(IpAddr, Option<&Process>), AnyError> {
+    pub(super) fn address_and_process(
+        &self,
+        node: NodeName,
+    ) -> Result<(IpAddr, Option<&Process>), AnyError> {
         if node.role != Role::Client {
             return self.machine(node).map(|machine| (machine.address(), machine.process()));
         }
 
         // Users are numbered from 1.
         let mut users = self.users.iter().zip(&self.user_processes).zip(1..);
-        let ((address, process), _) = users.find(|(_, number)| *number == node.id.0).ok_or("there is no such user")?;
+        let ((address, process), _) =
+            users.find(|(_, number)| *number == node.id.0).ok_or("there is no such user")?;
         Ok((*address, Some(process)))
     }
 }

@@ -49,9 +49,19 @@ impl fmt::Display for RunSummary {
         writeln!(f, "seed          {}", self.spec.seed)?;
         writeln!(f, "build         {}", self.build)?;
         writeln!(f, "virtual time  {}", ReadableMillis(self.virtual_ms))?;
-        writeln!(f, "wall time     {} ({} times faster)", ReadableMillis(self.wall_ms), GroupedNumber(speedup))?;
+        writeln!(
+            f,
+            "wall time     {} ({} times faster)",
+            ReadableMillis(self.wall_ms),
+            GroupedNumber(speedup)
+        )?;
         writeln!(f, "events        {}", GroupedNumber(self.events))?;
-        writeln!(f, "packets       {} ({} KiB)", GroupedNumber(self.packets), GroupedNumber(self.packet_bytes / 1024))?;
+        writeln!(
+            f,
+            "packets       {} ({} KiB)",
+            GroupedNumber(self.packets),
+            GroupedNumber(self.packet_bytes / 1024)
+        )?;
         writeln!(f, "trace         {}", self.trace)?;
 
         self.write_operations(f)?;
@@ -109,7 +119,11 @@ impl RunSummary {
 }
 
 /// Writes a table of names and right-aligned counts, unless it is empty.
-fn write_counts(f: &mut fmt::Formatter<'_>, heading: &str, counts: &BTreeMap<String, u64>) -> fmt::Result {
+fn write_counts(
+    f: &mut fmt::Formatter<'_>,
+    heading: &str,
+    counts: &BTreeMap<String, u64>,
+) -> fmt::Result {
     if counts.is_empty() {
         return Ok(());
     }
@@ -133,9 +147,15 @@ mod tests {
 
     #[test]
     fn numbers_and_durations_are_formatted_for_people() {
-        assert_eq!([0, 999, 1000, 1_234_567].map(|n| GroupedNumber(n).to_string()), ["0", "999", "1,000", "1,234,567"]);
+        assert_eq!(
+            [0, 999, 1000, 1_234_567].map(|n| GroupedNumber(n).to_string()),
+            ["0", "999", "1,000", "1,234,567"]
+        );
         let spans = [850, 12_345, 250_000, 7_500_000].map(|ms| ReadableMillis(ms).to_string());
         assert_eq!(spans, ["850 ms", "12.3 s", "4 min 10 s", "2 h 5 min"]);
-        assert_eq!(format!("{:>8}|{:<6}|", GroupedNumber(1000), ReadableMillis(7)), "   1,000|7 ms  |");
+        assert_eq!(
+            format!("{:>8}|{:<6}|", GroupedNumber(1000), ReadableMillis(7)),
+            "   1,000|7 ms  |"
+        );
     }
 }

@@ -44,7 +44,10 @@ pub async fn find(launcher: &ProcessLauncher, seed: u64) -> io::Result<Option<Di
 }
 
 /// Returns the first difference between two traces, or `None` if they are equal.
-pub fn compare(first_trace: impl BufRead, second_trace: impl BufRead) -> io::Result<Option<Divergence>> {
+pub fn compare(
+    first_trace: impl BufRead,
+    second_trace: impl BufRead,
+) -> io::Result<Option<Divergence>> {
     let mut first_trace = first_trace.lines();
     let mut second_trace = second_trace.lines();
     let mut previous_line = None;
@@ -53,7 +56,12 @@ pub fn compare(first_trace: impl BufRead, second_trace: impl BufRead) -> io::Res
         let first_line = first_trace.next().transpose()?;
         let second_line = second_trace.next().transpose()?;
         if first_line != second_line {
-            return Ok(Some(Divergence { line, before: previous_line, one: first_line, other: second_line }));
+            return Ok(Some(Divergence {
+                line,
+                before: previous_line,
+                one: first_line,
+                other: second_line,
+            }));
         }
         if first_line.is_none() {
             break;
@@ -86,7 +94,8 @@ impl Drop for TraceFile {
 
 impl fmt::Display for Divergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let describe = |line: &Option<String>| line.clone().unwrap_or_else(|| "(end of the trace)".to_owned());
+        let describe =
+            |line: &Option<String>| line.clone().unwrap_or_else(|| "(end of the trace)".to_owned());
 
         write!(f, "the traces of two runs differ from line {}", self.line)?;
         if let Some(before) = &self.before {
@@ -102,13 +111,21 @@ mod tests {
 
     #[test]
     fn the_first_line_that_differs_is_found() {
-        let find = |one: &'static str, other: &'static str| compare(one.as_bytes(), other.as_bytes()).unwrap();
+        let find = |one: &'static str, other: &'static str| {
+            compare(one.as_bytes(), other.as_bytes()).unwrap()
+        };
         assert_eq!(find("a\nb\n", "a\nb\n"), None);
         let divergence = find("a\nb\nc\n", "a\nB\nc\n").unwrap();
         assert_eq!((divergence.line, divergence.before.as_deref()), (2, Some("a")));
-        assert_eq!((divergence.one.as_deref(), divergence.other.as_deref()), (Some("b"), Some("B")));
+        assert_eq!(
+            (divergence.one.as_deref(), divergence.other.as_deref()),
+            (Some("b"), Some("B"))
+        );
 
         let shorter = find("a\n", "a\nb\n").unwrap();
-        assert!(shorter.to_string().ends_with("one      (end of the trace)\n    another  b"), "{shorter}");
+        assert!(
+            shorter.to_string().ends_with("one      (end of the trace)\n    another  b"),
+            "{shorter}"
+        );
     }
 }

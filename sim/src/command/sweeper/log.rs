@@ -1,6 +1,7 @@
 //! The log of a sweep: one line of JSON for each finished seed.
 //!
-//! An interrupted sweep resumes from its log. Results of other builds and incomplete lines are ignored.
+//! An interrupted sweep resumes from its log. Results of other builds and incomplete lines are
+//! ignored.
 
 use crate::command::build;
 use crate::command::report::{RunSpec, RunSummary};
@@ -99,7 +100,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("log");
         let spec = |seed| RunSpec { scenario: "random".to_owned(), seed, hours: None };
-        let entry = |seed| SweepEntry { summary: RunSummary::empty(spec(seed)), repetition: Some(SecondRun::Same) };
+        let entry = |seed| SweepEntry {
+            summary: RunSummary::empty(spec(seed)),
+            repetition: Some(SecondRun::Same),
+        };
 
         let mut log = SweepLog::open(&path).unwrap();
         log.append(&entry(1)).unwrap();
@@ -118,6 +122,9 @@ mod tests {
 
         log.append(&entry(4)).unwrap();
         drop(log);
-        assert!(SweepLog::open(&path).unwrap().has(&spec(4)), "lines after an incomplete one are read");
+        assert!(
+            SweepLog::open(&path).unwrap().has(&spec(4)),
+            "lines after an incomplete one are read"
+        );
     }
 }

@@ -62,14 +62,23 @@ impl ProcessLauncher {
             process.args(["--hours", &hours.to_string()]);
         }
 
-        process.args(arguments).current_dir(&self.directory).stdin(Stdio::null()).kill_on_drop(true).output().await
+        process
+            .args(arguments)
+            .current_dir(&self.directory)
+            .stdin(Stdio::null())
+            .kill_on_drop(true)
+            .output()
+            .await
     }
 
     /// Creates the summary for a process that exited without printing a result.
     fn crash_summary(&self, seed: u64, output: &Output) -> RunSummary {
         let stderr = String::from_utf8_lossy(&output.stderr);
         let last_line = stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
-        let failure = Failure::crash("run-ends-with-a-result", format_args!("{}; {last_line}", output.status));
+        let failure = Failure::crash(
+            "run-ends-with-a-result",
+            format_args!("{}; {last_line}", output.status),
+        );
 
         let spec = self.spec(seed);
         let failure = FailureSummary::new(&failure, &spec, crate::command::build::version());

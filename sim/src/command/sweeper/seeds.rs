@@ -76,7 +76,9 @@ mod tests {
 
     #[test]
     fn ranges_have_the_syntax_of_rust() {
-        let seeds = |text: &str| text.parse::<SeedRange>().map(|range| range.iter().take(4).collect::<Vec<_>>());
+        let seeds = |text: &str| {
+            text.parse::<SeedRange>().map(|range| range.iter().take(4).collect::<Vec<_>>())
+        };
         assert_eq!(seeds("3..5"), Ok(vec![3, 4]));
         assert_eq!(seeds("3..=5"), Ok(vec![3, 4, 5]));
         assert_eq!(seeds("3.."), Ok(vec![3, 4, 5, 6]));
@@ -94,7 +96,8 @@ mod tests {
 
     #[test]
     fn the_given_percentage_of_seeds_is_repeated() {
-        let repeated = |percent| (0..100).filter(|seed| is_repeated(*seed, percent)).collect::<Vec<_>>();
+        let repeated =
+            |percent| (0..100).filter(|seed| is_repeated(*seed, percent)).collect::<Vec<_>>();
         assert_eq!(repeated(10), [9, 19, 29, 39, 49, 59, 69, 79, 89, 99]);
         assert_eq!((repeated(0).len(), repeated(33).len(), repeated(100).len()), (0, 33, 100));
         assert!(is_repeated(u64::MAX, 100));

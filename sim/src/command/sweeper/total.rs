@@ -110,7 +110,11 @@ impl SweepTotal {
             faults: self.faults,
             wall_ms: whole_milliseconds(self.wall_time),
             interrupted: self.interrupted,
-            failures: self.failures.iter().map(|(&seed, failure)| FailedSeed { seed, failure }).collect(),
+            failures: self
+                .failures
+                .iter()
+                .map(|(&seed, failure)| FailedSeed { seed, failure })
+                .collect(),
         };
 
         serde_json::to_string(&report).expect("the totals are made of text and numbers")
@@ -158,10 +162,14 @@ mod tests {
     fn entry(seed: u64, failure: Option<&str>) -> SweepEntry {
         let spec = RunSpec { scenario: "random".to_owned(), seed, hours: None };
         let failure = failure.map(|kind| {
-            let failure = FailureSummary::new(&Failure::crash("a promise", "was broken"), &spec, "b");
+            let failure =
+                FailureSummary::new(&Failure::crash("a promise", "was broken"), &spec, "b");
             FailureSummary { kind: kind.to_owned(), ..failure }
         });
-        SweepEntry { summary: RunSummary { failure, ..RunSummary::empty(spec) }, repetition: Some(SecondRun::Same) }
+        SweepEntry {
+            summary: RunSummary { failure, ..RunSummary::empty(spec) },
+            repetition: Some(SecondRun::Same),
+        }
     }
 
     #[test]
@@ -173,12 +181,21 @@ mod tests {
         };
 
         let codes =
-            [None, Some("liveness"), Some("determinism"), Some("crash"), Some("correctness")].map(&mut code_after);
+            [None, Some("liveness"), Some("determinism"), Some("crash"), Some("correctness")]
+                .map(&mut code_after);
         assert_eq!(codes, [0, 3, 4, 4, 1]);
 
         let text = total.to_string();
-        assert!(text.starts_with("seeds         5 (5 twice)\npassed        1\nfailed        4\n"), "{text}");
-        assert!(text.contains("\nseed 2: determinism: a promise: was broken\n  replay   dfs-sim replay"), "{text}");
+        assert!(
+            text.starts_with("seeds         5 (5 twice)\npassed        1\nfailed        4\n"),
+            "{text}"
+        );
+        assert!(
+            text.contains(
+                "\nseed 2: determinism: a promise: was broken\n  replay   dfs-sim replay"
+            ),
+            "{text}"
+        );
         assert_eq!(SweepTotal { interrupted: true, ..SweepTotal::default() }.exit_code(), 130);
     }
 }

@@ -47,9 +47,14 @@ impl Files {
         let name = VERSIONED.parse()?;
         let owner = Some(VERSIONED.to_owned());
         let acl = Default::default();
-        let bucket =
-            client.buckets().create(&CreateBucket { name, owner, adopts: false, has_locking: false, acl }).await?;
-        client.buckets().change(bucket.directory, BucketChange::Versioning(Versioning::Enabled)).await?;
+        let bucket = client
+            .buckets()
+            .create(&CreateBucket { name, owner, adopts: false, has_locking: false, acl })
+            .await?;
+        client
+            .buckets()
+            .change(bucket.directory, BucketChange::Versioning(Versioning::Enabled))
+            .await?;
         Ok(())
     }
 
@@ -58,7 +63,8 @@ impl Files {
         let seed = random.number();
         let length = random.within((1 << 20) + 1..=1_400_000);
         // Zero is invalid and gives `None`. While coding is on, the file then becomes one stripe.
-        let chunk_size = ChunkSize::try_from([0_u64, 64 << 10, 128 << 10, 256 << 10][random.index(4)]).ok();
+        let chunk_size =
+            ChunkSize::try_from([0_u64, 64 << 10, 128 << 10, 256 << 10][random.index(4)]).ok();
         let directory = [VERSIONED, "files"][random.index(2)];
 
         let mut bytes = vec![0; length as usize];
@@ -88,7 +94,12 @@ impl Files {
     }
 
     /// Reads random ranges forever. Returns only if a read yields wrong bytes.
-    pub async fn read_ranges(&self, client: &Client, shared: &SharedRecords, random: &mut Random) -> Verdict {
+    pub async fn read_ranges(
+        &self,
+        client: &Client,
+        shared: &SharedRecords,
+        random: &mut Random,
+    ) -> Verdict {
         loop {
             sleep(Duration::from_millis(random.within(0..=8000))).await;
             let file = &self.0[random.index(self.0.len())];
@@ -106,7 +117,9 @@ impl Files {
     pub fn check_parity(&self, cluster: &TestCluster, shared: &SharedRecords) -> Verdict {
         for file in &self.0 {
             for (index, expected_checksum) in &file.parity {
-                let Some(record) = cluster.newest_state().and_then(|state| state.chunk(file.info.blob?, *index)) else {
+                let Some(record) =
+                    cluster.newest_state().and_then(|state| state.chunk(file.info.blob?, *index))
+                else {
                     continue;
                 };
 
@@ -138,7 +151,11 @@ impl File {
         if let Ok(bytes) = &outcome
             && bytes[..] != self.bytes[span.offset as usize..span.end() as usize]
         {
-            return Err(Failure::correctness(READS, format!("{} has wrong bytes in {span:?}", self.info.name)).into());
+            return Err(Failure::correctness(
+                READS,
+                format!("{} has wrong bytes in {span:?}", self.info.name),
+            )
+            .into());
         }
 
         shared.tally.checked(READS, outcome.is_ok().into());
@@ -167,8 +184,9 @@ fn parity_shard(stripe: &[u8], chunk_bytes: usize, row: u8) -> Vec<u8> {
 
     for (column, data) in (0_u8..).zip(stripe.chunks(chunk_bytes)) {
         let denominator = (4 + row) ^ column;
-        let coefficient =
-            (0..=255).find(|factor| multiply(*factor, denominator) == 1).expect("only zero has no inverse");
+        let coefficient = (0..=255)
+            .find(|factor| multiply(*factor, denominator) == 1)
+            .expect("only zero has no inverse");
         let products: Vec<u8> = (0..=255).map(|byte| multiply(byte, coefficient)).collect();
 
         for (sum, byte) in parity.iter_mut().zip(data) {
@@ -189,7 +207,8 @@ fn parity_by_formula(bytes: &[u8], chunk_bytes: usize) -> BTreeMap<ChunkIndex, D
             let mut parity = parity_shard(stripe, chunk_bytes, row);
             parity.extend(stripe.chunks(64 << 10).flat_map(|block| Digest::of(block).0));
 
-            // Parity indexes start at 2³¹. Each group of 16 indexes holds the parity of four stripes.
+            // Parity indexes start at 2³¹. Each group of 16 indexes holds the parity of four
+            // stripes.
             let index = (1 << 31) + number / 4 * 16 + number % 4 * 2 + u32::from(row);
             checksums.insert(ChunkIndex(index), ChunkSums::of(&parity).checksum());
         }

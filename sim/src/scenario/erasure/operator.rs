@@ -65,7 +65,10 @@ impl ErasureRun {
     pub(super) async fn switch(&mut self, is_on: bool) -> Verdict {
         let changes = vec![
             SettingChange { key: SettingKey::Erasure, value: is_on.into() },
-            SettingChange { key: SettingKey::ErasureAfterMs, value: self.random.within(0..=20_000) },
+            SettingChange {
+                key: SettingKey::ErasureAfterMs,
+                value: self.random.within(0..=20_000),
+            },
         ];
         self.client().admin().change_settings(changes).await?;
 
@@ -82,7 +85,8 @@ impl ErasureRun {
         self.write_file().await?;
 
         let client = self.users[0].client();
-        let index = self.files.0.iter().position(|file| file.has_name).ok_or("no file has a name")?;
+        let index =
+            self.files.0.iter().position(|file| file.has_name).ok_or("no file has a name")?;
         let mut old_file = self.files.0.remove(index);
         let name = old_file.info.name.clone();
         let path = old_file.info.name.to_string();
@@ -92,8 +96,10 @@ impl ErasureRun {
             None => Some("kept-as-version"),
             Some(base_name) if self.random.chance(500_000) => {
                 client.snapshots(FileName::new("files").ok()).create(base_name).await?;
-                old_file.info =
-                    client.tree().stat(FileName::new(format!("files/.snapshots/{base_name}/{base_name}"))?).await?;
+                old_file.info = client
+                    .tree()
+                    .stat(FileName::new(format!("files/.snapshots/{base_name}/{base_name}"))?)
+                    .await?;
                 Some("kept-in-snapshot")
             }
             Some(_) => None,
@@ -120,16 +126,17 @@ impl ErasureRun {
 
     /// Picks disks whose loss the cluster must survive.
     ///
-    /// These are up to two disks, or all disks of one host. With seven hosts, they can be all disks of two hosts.
+    /// These are up to two disks, or all disks of one host. With seven hosts, they can be all disks
+    /// of two hosts.
     fn choose_losses(&mut self) -> Vec<NodeName> {
         let disks = self.hosts.concat();
         let hosts = &self.hosts;
 
         let mut victims = match self.random.index(2) {
             0 => vec![disks[self.random.index(disks.len())], disks[self.random.index(disks.len())]],
-            _ => {
-                (0..self.tolerated_host_losses()).flat_map(|_| hosts[self.random.index(hosts.len())].clone()).collect()
-            }
+            _ => (0..self.tolerated_host_losses())
+                .flat_map(|_| hosts[self.random.index(hosts.len())].clone())
+                .collect(),
         };
 
         victims.sort_unstable();
@@ -197,7 +204,10 @@ impl ErasureRun {
     async fn damage_shards(&mut self) -> Verdict {
         self.settle().await?;
 
-        let blob = self.files.0[self.random.index(self.files.0.len())].info.blob.ok_or("a file has several blobs")?;
+        let blob = self.files.0[self.random.index(self.files.0.len())]
+            .info
+            .blob
+            .ok_or("a file has several blobs")?;
         let state = self.cluster.newest_state().ok_or("there is no state")?;
         let mut replicas = Vec::new();
         for record in state.chunks.values().filter(|record| record.chunk.blob.number == blob) {
@@ -237,7 +247,8 @@ impl ErasureRun {
 
     /// Drains a disk, and then makes it active again.
     ///
-    /// The drain must finish if the other disks can hold a whole stripe. It must not finish while any data depends on the disk.
+    /// The drain must finish if the other disks can hold a whole stripe. It must not finish while
+    /// any data depends on the disk.
     async fn drain(&mut self) -> Verdict {
         self.settle().await?;
 
@@ -257,7 +268,8 @@ impl ErasureRun {
         self.client().admin().set_node_mode(node.id, NodeMode::Draining).await?;
         while started_at.elapsed() < time_limit {
             self.watch(Duration::from_secs(3)).await?;
-            if self.client().admin().count_copies(Some(node.id), drop).await?.under_replicated == 0 {
+            if self.client().admin().count_copies(Some(node.id), drop).await?.under_replicated == 0
+            {
                 // Refresh the view of the cluster, and check that no stripe needs the disk.
                 self.watch(Duration::ZERO).await?;
                 self.check_spread(Some(node.id))?;
@@ -266,7 +278,9 @@ impl ErasureRun {
         }
 
         if can_finish {
-            return Err(Failure::liveness(SETTLES, format!("the drain of {node} does not end")).into());
+            return Err(
+                Failure::liveness(SETTLES, format!("the drain of {node} does not end")).into()
+            );
         }
         Ok(self.client().admin().set_node_mode(node.id, NodeMode::Active).await?)
     }
@@ -291,7 +305,8 @@ impl ErasureRun {
 
         // With only two hosts left, the status must still count coded chunks as under-replicated.
         let has_coded_data = status.coding.is_some_and(|totals| totals.coded_bytes > 0);
-        let hides_shortage = has_coded_data && self.hosts.len() == 3 && status.repair.chunks_below == 0;
+        let hides_shortage =
+            has_coded_data && self.hosts.len() == 3 && status.repair.chunks_below == 0;
         if status.has(ProblemKind::ChunksWithLastCopy) || hides_shortage {
             let detail = format!("without {lost_disks:?}: {:?}", status.repair);
             return Err(Failure::liveness(GETS_TEMPORARY_REPLICAS, detail).into());
@@ -320,7 +335,8 @@ impl ErasureRun {
         let survivor = self.cluster.cluster.names()[0];
         replace_metadata(&mut self.cluster, judge, survivor, Some(&backup), &stored_chunks).await?;
 
-        // Wait for the inventories, because the recovered metadata lacks the replicas that were made after the backup.
+        // Wait for the inventories, because the recovered metadata lacks the replicas that were
+        // made after the backup.
         self.settle().await?;
         self.read_with_new_client().await
     }

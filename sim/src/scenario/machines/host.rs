@@ -80,7 +80,8 @@ impl Host {
     pub fn new(machine: Machine, random: Random) -> Host {
         let (sender, starts) = mpsc::unbounded_channel();
         let system = Arc::new(SimSystem::new(sender));
-        let program = Program { build: Build::default(), notes: Notes(|text| tracing::info!("{text}")) };
+        let program =
+            Program { build: Build::default(), notes: Notes(|text| tracing::info!("{text}")) };
 
         Host {
             machine,
@@ -128,7 +129,12 @@ impl Host {
 
     /// Returns the index in `drives` of the disk that is mounted at `point`.
     pub fn drive_index(&self, point: &Path) -> Option<usize> {
-        self.system.state.lock().drives.iter().position(|drive| drive.is_mounted && drive.point == point)
+        self.system
+            .state
+            .lock()
+            .drives
+            .iter()
+            .position(|drive| drive.is_mounted && drive.point == point)
     }
 
     /// Switches the machine on again after a power cut.
@@ -176,10 +182,12 @@ impl Host {
         while starts.try_recv().is_ok() {}
 
         let actors = Arc::new(TreeStatus::default());
-        self.service.replace(Some(ServiceProcess { scope: world.scope.clone(), actors: actors.clone() }));
+        self.service
+            .replace(Some(ServiceProcess { scope: world.scope.clone(), actors: actors.clone() }));
 
         // Signal the service to stop when it is disabled.
-        let signal = async move || while is_enabled.changed().await.is_ok() && *is_enabled.borrow() {};
+        let signal =
+            async move || while is_enabled.changed().await.is_ok() && *is_enabled.borrow() {};
         let mut service = Box::pin(serve(world, &self.directory, file, actors, signal));
         let mut nodes = FuturesUnordered::new();
 
@@ -215,28 +223,43 @@ impl Host {
 
         let directory = &self.directory;
         let file = self.directory.read()?;
-        let node = file.nodes.iter().find(|node| node.name == name).ok_or_else(Failure::interrupted)?;
-        let settings = directory.settings(&file, node, |sources| NodeSettings::load(name.role, sources))?;
+        let node =
+            file.nodes.iter().find(|node| node.name == name).ok_or_else(Failure::interrupted)?;
+        let settings =
+            directory.settings(&file, node, |sources| NodeSettings::load(name.role, sources))?;
         let disk = ServiceDisk::new(directory.clone(), &settings)?;
 
         let working_drive = || {
             let mut state = self.system.state.lock();
-            state.drive(&disk.path).filter(|drive| !drive.is_broken).map(|drive| drive.machine.clone())
+            state
+                .drive(&disk.path)
+                .filter(|drive| !drive.is_broken)
+                .map(|drive| drive.machine.clone())
         };
         let disk_gone = || Failure::new(FailureKind::LocalFile, "the disk is gone");
         let machine = working_drive().ok_or_else(disk_gone)?;
 
-        // Keep the guard outside the closure, so that the process lives until this function returns.
+        // Keep the guard outside the closure, so that the process lives until this function
+        // returns.
         let mut _process_guard = None;
         let open = |_: &NodeSettings| {
             let identity = directory.identity(name)?;
-            let (MachineResources { world, disk, stores }, guard) = ProcessGuard::new(machine.clone());
+            let (MachineResources { world, disk, stores }, guard) =
+                ProcessGuard::new(machine.clone());
             _process_guard = Some(guard);
-            Ok(Environment { world, identity, disk, stores, build: Build::default(), machine: None })
+            Ok(Environment {
+                world,
+                identity,
+                disk,
+                stores,
+                build: Build::default(),
+                machine: None,
+            })
         };
 
         let disk_loss = async {
-            while working_drive().is_some_and(|current_drive| Arc::ptr_eq(&current_drive, &machine)) {
+            while working_drive().is_some_and(|current_drive| Arc::ptr_eq(&current_drive, &machine))
+            {
                 sleep(REACTION_DELAY).await;
             }
         };

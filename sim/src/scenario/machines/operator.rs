@@ -64,7 +64,12 @@ impl<'o> ChosenDisk<'o> {
 }
 
 impl<'o> Operator<'o> {
-    pub fn new(world: &SimWorld, user: &'o User, hosts: &'o [Host], files: &'o StoredFiles) -> Operator<'o> {
+    pub fn new(
+        world: &SimWorld,
+        user: &'o User,
+        hosts: &'o [Host],
+        files: &'o StoredFiles,
+    ) -> Operator<'o> {
         Operator {
             user,
             hosts,
@@ -110,7 +115,12 @@ impl<'o> Operator<'o> {
     fn disks(&self) -> Result<Vec<ChosenDisk<'o>>, AnyError> {
         let mut disks = Vec::new();
         for host in self.members.borrow().iter() {
-            disks.extend(host.directory.read()?.nodes_of(Role::Storage).map(|node| ChosenDisk::of(host, node)));
+            disks.extend(
+                host.directory
+                    .read()?
+                    .nodes_of(Role::Storage)
+                    .map(|node| ChosenDisk::of(host, node)),
+            );
         }
         Ok(disks)
     }
@@ -126,7 +136,9 @@ impl<'o> Operator<'o> {
     pub async fn act(&self) -> Verdict {
         // Stop using machines that have no disk left, because no disk can be added to them.
         let disks = self.disks()?;
-        self.members.borrow_mut().retain(|host| disks.iter().any(|disk| disk.host.name() == host.name()));
+        self.members
+            .borrow_mut()
+            .retain(|host| disks.iter().any(|disk| disk.host.name() == host.name()));
         if self.members.borrow().len() < HOSTS_MIN {
             return self.join().await;
         }
@@ -156,7 +168,11 @@ impl<'o> Operator<'o> {
     async fn take_back_new_disk(&self, host: &'o Host) -> Verdict {
         let disk = self.add(host).await?;
         self.pause(Duration::from_millis(1500)).await;
-        if self.chance(300_000) { self.replace(&disk, false).await.map(drop) } else { self.retire(&disk).await }
+        if self.chance(300_000) {
+            self.replace(&disk, false).await.map(drop)
+        } else {
+            self.retire(&disk).await
+        }
     }
 
     /// Breaks a disk and replaces it. Fixes the old disk if the replacement is refused.
@@ -176,14 +192,17 @@ impl<'o> Operator<'o> {
         disk.set_broken(true);
         sleep(DEAD_AFTER).await;
 
-        let removal = self.user.client().admin().set_node_mode(disk.node.id, NodeMode::Removed).await;
+        let removal =
+            self.user.client().admin().set_node_mode(disk.node.id, NodeMode::Removed).await;
         disk.set_broken(false);
         if removal.is_err() {
             return Ok(());
         }
 
         self.tally.fault("forced-removal");
-        self.files.abandon(disk.host.system.state.lock().drive(&disk.point).ok_or("the disk is mounted")?)?;
+        self.files.abandon(
+            disk.host.system.state.lock().drive(&disk.point).ok_or("the disk is mounted")?,
+        )?;
         self.retire(disk).await?;
 
         // If the machine is still configured, remove the disk: `leave` may have been refused.
@@ -211,11 +230,15 @@ impl<'o> Operator<'o> {
         file.listen = clone.address();
         clone.directory.write(&file)?;
 
-        self.retire(&ChosenDisk { host: clone, node: disk.node, point: disk.point.clone() }).await?;
+        self.retire(&ChosenDisk { host: clone, node: disk.node, point: disk.point.clone() })
+            .await?;
 
         self.tally.checked(CLONES_CHANGE_NOTHING, 1);
         let nodes = self.user.client().admin().nodes().await?.storage;
-        if nodes.iter().any(|info| info.address.node == disk.node.id && info.mode == NodeMode::Active) {
+        if nodes
+            .iter()
+            .any(|info| info.address.node == disk.node.id && info.mode == NodeMode::Active)
+        {
             return Ok(());
         }
 
@@ -247,14 +270,22 @@ impl<'o> Operator<'o> {
         self.tally.fault("recovery");
         member.crash(Crash::Power);
         member.machine().restore(&old_metadata);
-        let admin = RecoveryAdmin { key: client.key_id(), name: client.identity().name.clone(), host: None };
+        let admin = RecoveryAdmin {
+            key: client.key_id(),
+            name: client.identity().name.clone(),
+            host: None,
+        };
         member.recover_metadata(RecoverySource::Own, Default::default(), Some(admin)).await?;
         member.start().await?;
         sleep(DEAD_AFTER).await;
         client.admin().skip_revocation_lists(client.admin().admission_waits().await?.lists).await?;
 
         disk.set_broken(self.chance(500_000));
-        if self.chance(300_000) { self.replace(&disk, false).await.map(drop) } else { self.remove(&disk).await }
+        if self.chance(300_000) {
+            self.replace(&disk, false).await.map(drop)
+        } else {
+            self.remove(&disk).await
+        }
     }
 
     /// Waits until the nodes of all machines have sent a heartbeat.
@@ -267,9 +298,14 @@ impl<'o> Operator<'o> {
             // Count only the nodes that sent a heartbeat after this wait began.
             let wait_time = started_at.elapsed();
             let mut nodes = self.user.client().admin().nodes().await?.storage;
-            nodes.retain(|info| info.health == Health::Alive && info.silent_ms < Some(wait_time.as_millis() as u64));
+            nodes.retain(|info| {
+                info.health == Health::Alive && info.silent_ms < Some(wait_time.as_millis() as u64)
+            });
 
-            match disks.iter().find(|disk| nodes.iter().all(|info| info.address.node != disk.node.id)) {
+            match disks
+                .iter()
+                .find(|disk| nodes.iter().all(|info| info.address.node != disk.node.id))
+            {
                 None => return Ok(()),
                 Some(disk) if wait_time > ALIVE_WITHIN => {
                     let detail = format!("{} on {} is not alive", disk.node, disk.host.name());

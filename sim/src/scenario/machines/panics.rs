@@ -9,8 +9,12 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The tasks that panic in each run of the scenario `machines`.
-pub const SERVICE_TASKS: &[TaskName] =
-    &[TaskName::MachineFile, TaskName::ServiceStatus, TaskName::ClusterLink, TaskName::ChildProcess];
+pub const SERVICE_TASKS: &[TaskName] = &[
+    TaskName::MachineFile,
+    TaskName::ServiceStatus,
+    TaskName::ClusterLink,
+    TaskName::ChildProcess,
+];
 
 /// Name of the guarantee that a panic in the service restarts one actor, and no node.
 const SERVICES_SURVIVE_PANICS: &str = "services-survive-panics";
@@ -24,7 +28,8 @@ const STEPS_MAX: u64 = 100;
 ///
 /// All nodes of the machine must be running.
 pub(super) async fn check_each_task(host: &Host, tally: &Tally) -> Verdict {
-    let ServiceProcess { scope, actors } = host.service.borrow().clone().ok_or("the service has never run")?;
+    let ServiceProcess { scope, actors } =
+        host.service.borrow().clone().ok_or("the service has never run")?;
     let node_starts = host.node_starts.get();
 
     for &task in SERVICE_TASKS {
@@ -35,7 +40,11 @@ pub(super) async fn check_each_task(host: &Host, tally: &Tally) -> Verdict {
 
         let reason = format!("{task} panicked");
         let has_restarted = |actor: &ActorInfo| {
-            actor.running && actor.last_failure.as_ref().is_some_and(|failure| failure.reason.contains(&reason))
+            actor.running
+                && actor
+                    .last_failure
+                    .as_ref()
+                    .is_some_and(|failure| failure.reason.contains(&reason))
         };
         if actors.restarts() != restarts + 1 || !actors.actors().iter().any(has_restarted) {
             let detail = format!("after a panic of {task}, the actors are {:?}", actors.actors());

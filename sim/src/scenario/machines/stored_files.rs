@@ -71,7 +71,8 @@ impl StoredFiles {
     pub fn check(&self, hosts: &[Host]) -> Verdict {
         let mut kept_blobs = BTreeSet::new();
         let mut released_blobs = BTreeMap::new();
-        let violation = |detail: String| AnyError::from(Failure::correctness(RELEASED_DISKS_ARE_SPARE, detail));
+        let violation =
+            |detail: String| AnyError::from(Failure::correctness(RELEASED_DISKS_ARE_SPARE, detail));
 
         for host in hosts {
             for drive in &host.system.state.lock().drives {
@@ -80,7 +81,12 @@ impl StoredFiles {
                     continue;
                 };
 
-                let disk = format!("{}:{}, which `{}` has released,", host.name(), drive.point.display(), release.by);
+                let disk = format!(
+                    "{}:{}, which `{}` has released,",
+                    host.name(),
+                    drive.point.display(),
+                    release.by
+                );
                 for key in drive.records()?.into_keys() {
                     if !release.records.contains_key(&key) {
                         return Err(violation(format!("{disk} received {key} afterwards")));
@@ -111,7 +117,13 @@ impl StoredFiles {
         for name in names.into_values() {
             match client.get(&name).await {
                 Ok(content) if content == name.as_bytes() => {}
-                outcome => return Err(Failure::correctness(FILES_ARE_READABLE, format!("{name}: {outcome:?}")).into()),
+                outcome => {
+                    return Err(Failure::correctness(
+                        FILES_ARE_READABLE,
+                        format!("{name}: {outcome:?}"),
+                    )
+                    .into());
+                }
             }
         }
         Ok(())

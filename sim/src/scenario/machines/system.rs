@@ -72,11 +72,19 @@ impl SimSystem {
     }
 
     fn check_power(&self) -> io::Result<()> {
-        if *self.has_power.borrow() { Ok(()) } else { Err(io::Error::other("the power has failed")) }
+        if *self.has_power.borrow() {
+            Ok(())
+        } else {
+            Err(io::Error::other("the power has failed"))
+        }
     }
 
     /// Runs `work` on the files of the disk that contains `path`. `None` becomes `NotFound`.
-    fn with_files<T>(&self, path: &Path, work: impl FnOnce(&mut SmallFiles) -> Option<T>) -> io::Result<T> {
+    fn with_files<T>(
+        &self,
+        path: &Path,
+        work: impl FnOnce(&mut SmallFiles) -> Option<T>,
+    ) -> io::Result<T> {
         self.check_power()?;
 
         let mut state = self.state.lock();
@@ -90,7 +98,11 @@ impl SimSystem {
     }
 
     /// Applies a change to the files, with a crash point before it and one after it.
-    fn step(&self, path: &Path, change: impl FnOnce(&mut SmallFiles) -> Option<()>) -> io::Result<()> {
+    fn step(
+        &self,
+        path: &Path,
+        change: impl FnOnce(&mut SmallFiles) -> Option<()>,
+    ) -> io::Result<()> {
         self.pass_crash_point()?;
         self.with_files(path, change)?;
         self.pass_crash_point()
@@ -120,7 +132,10 @@ impl System for SimSystem {
 
         let state = self.state.lock();
         let mounted_drives = state.drives.iter().filter(|drive| drive.is_mounted);
-        Ok(mounted_drives.map(|drive| format!("disk {}\n", drive.point.display())).collect::<String>().into())
+        Ok(mounted_drives
+            .map(|drive| format!("disk {}\n", drive.point.display()))
+            .collect::<String>()
+            .into())
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>> {
@@ -171,19 +186,32 @@ impl System for SimSystem {
         Ok(lock.try_acquire_many_owned(permits).ok().map(|guard| Box::new(guard) as Lock))
     }
 
-    fn identity(&self, authority: &Path, certificate: &Path, key: &Path) -> Result<Identity, IdentityError> {
-        let text = |path| String::from_utf8(self.read(path).unwrap_or_default()).unwrap_or_default();
+    fn identity(
+        &self,
+        authority: &Path,
+        certificate: &Path,
+        key: &Path,
+    ) -> Result<Identity, IdentityError> {
+        let text =
+            |path| String::from_utf8(self.read(path).unwrap_or_default()).unwrap_or_default();
         Identity::from_pem(&text(authority), &text(certificate), &text(key))
     }
 
     fn file_system(&self, directory: &Path) -> io::Result<FileSystem> {
         let state = self.state.lock();
-        let index = state.drives.iter().position(|drive| drive.is_mounted && directory.starts_with(&drive.point));
+        let index = state
+            .drives
+            .iter()
+            .position(|drive| drive.is_mounted && directory.starts_with(&drive.point));
         // Device 0 is the system disk.
         let device = index.map_or(0, |index| index as u64 + 1);
 
         let size = ByteCount(crate::world::disk::CAPACITY_BYTES_DEFAULT);
-        Ok(FileSystem { device, space: DiskSpace { size, free: size }, disks: [format!("disk{device}").into()].into() })
+        Ok(FileSystem {
+            device,
+            space: DiskSpace { size, free: size },
+            disks: [format!("disk{device}").into()].into(),
+        })
     }
 
     fn check_rights(&self, _: &Path, _: Privileges) -> Result<(), Failure> {
@@ -194,8 +222,14 @@ impl System for SimSystem {
         self.step(directory, |_| Some(()))
     }
 
-    fn probe(&self, directory: PathBuf, _: DiskLabel, _: Duration) -> BoxFuture<'static, DiskCondition> {
-        let probe = DiskLabel::read(self, &directory).and_then(|label| Ok((label, self.file_system(&directory)?)));
+    fn probe(
+        &self,
+        directory: PathBuf,
+        _: DiskLabel,
+        _: Duration,
+    ) -> BoxFuture<'static, DiskCondition> {
+        let probe = DiskLabel::read(self, &directory)
+            .and_then(|label| Ok((label, self.file_system(&directory)?)));
         let condition = match probe {
             Ok((Some(_), FileSystem { device, space, .. })) => {
                 DiskCondition::Works { sync_time: Duration::ZERO, space, device }

@@ -13,8 +13,14 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let (source, mut source_cluster) = Site::start(world, "a.", 1, 1).await?;
     let (target, mut target_cluster) = Site::start(world, "b.", 1, 1).await?;
-    let direction =
-        Direction::add(&source, &target, &mut source_cluster, &mut target_cluster, &TargetOptions::default()).await?;
+    let direction = Direction::add(
+        &source,
+        &target,
+        &mut source_cluster,
+        &mut target_cluster,
+        &TargetOptions::default(),
+    )
+    .await?;
 
     let round = || run_round(&direction, 1, RoundLimits::default());
     let change_all_snapshots = async |action| -> Verdict {
@@ -33,14 +39,25 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 
     target.mirrors().resync(None, false).await?;
     let outcome = round().await.map_err(|error| error.to_string());
-    if !outcome.as_ref().is_err_and(|error| error.contains(&MirrorRefusal::TooManySnapshots.to_string())) {
-        return Err(Failure::liveness(CATCHES_UP, format!("a round without a new snapshot gives {outcome:?}")).into());
+    if !outcome
+        .as_ref()
+        .is_err_and(|error| error.contains(&MirrorRefusal::TooManySnapshots.to_string()))
+    {
+        return Err(Failure::liveness(
+            CATCHES_UP,
+            format!("a round without a new snapshot gives {outcome:?}"),
+        )
+        .into());
     }
 
     // Once the holds are released, the mirror must catch up.
     change_all_snapshots(SnapshotAction::Release).await?;
     round().await?;
-    target.role().await?.base().ok_or_else(|| Failure::liveness(CATCHES_UP, "the sites have no common snapshot"))?;
+    target
+        .role()
+        .await?
+        .base()
+        .ok_or_else(|| Failure::liveness(CATCHES_UP, "the sites have no common snapshot"))?;
     world.tally().checked(CATCHES_UP, 1);
 
     site::end(source, target, source_cluster, target_cluster, tasks_before).await

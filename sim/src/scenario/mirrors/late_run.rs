@@ -1,13 +1,16 @@
 //! Tests mirror runners that stall while another runner completes a round.
 //!
-//! First a runner stalls after reading the role of a new target. Then `mirror promote` stalls at each of its steps in turn.
+//! First a runner stalls after reading the role of a new target. Then `mirror promote` stalls at
+//! each of its steps in turn.
 
 use super::site::{self, Direction, Site};
 use super::{CATCHES_UP, run_round, tree};
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::scenario::alive_tasks;
 use crate::world::SimWorld;
-use dfs_client::{Client, MirrorError, MirrorRunner, Mirrors, RoundLimits, RoundProgress, TargetOptions};
+use dfs_client::{
+    Client, MirrorError, MirrorRunner, Mirrors, RoundLimits, RoundProgress, TargetOptions,
+};
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -17,8 +20,14 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let (source, mut source_cluster) = Site::start(world, "a.", 1, 1).await?;
     let (target, mut target_cluster) = Site::start(world, "b.", 1, 1).await?;
-    let direction =
-        Direction::add(&source, &target, &mut source_cluster, &mut target_cluster, &TargetOptions::default()).await?;
+    let direction = Direction::add(
+        &source,
+        &target,
+        &mut source_cluster,
+        &mut target_cluster,
+        &TargetOptions::default(),
+    )
+    .await?;
     tree::put(source.admin(), "file", vec![1; 100].into()).await?;
     let round = |machine| run_round(&direction, machine, RoundLimits::default());
 
@@ -39,7 +48,9 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let (_, first_round) = tokio::join!(biased; round(2), first_round);
     first_round?;
 
-    round(1).await.map_err(|error| Failure::liveness(CATCHES_UP, format!("after a late run: {error}")))?;
+    round(1)
+        .await
+        .map_err(|error| Failure::liveness(CATCHES_UP, format!("after a late run: {error}")))?;
     world.tally().checked(CATCHES_UP, 1);
 
     let mut steps = 1;
@@ -53,12 +64,14 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 
 /// Stalls a promotion after `steps` polls, and runs a round meanwhile.
 ///
-/// The promotion must still report that the source is not demoted. Returns false if it finished before the stall.
+/// The promotion must still report that the source is not demoted. Returns false if it finished
+/// before the stall.
 async fn overtake_promotion(direction: &Direction<'_>, steps: u32) -> Result<bool, AnyError> {
     tree::put(direction.source.admin(), "file", steps.to_string().into()).await?;
 
     let connect = |settings| direction.source_client(2, settings);
-    let runner = MirrorRunner::new(direction.target.admin(), direction.target.root, "command", &connect);
+    let runner =
+        MirrorRunner::new(direction.target.admin(), direction.target.root, "command", &connect);
     let last_round = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
         mirrors.run_last_round(source, RoundLimits::default(), progress).await
     };
@@ -87,8 +100,10 @@ async fn overtake_promotion(direction: &Direction<'_>, steps: u32) -> Result<boo
 
     match outcome {
         Err(MirrorError::NotDemoted) => Ok(has_stalled),
-        other => {
-            Err(Failure::correctness(CATCHES_UP, format!("a promotion that stalls at step {steps}: {other:?}")).into())
-        }
+        other => Err(Failure::correctness(
+            CATCHES_UP,
+            format!("a promotion that stalls at step {steps}: {other:?}"),
+        )
+        .into()),
     }
 }

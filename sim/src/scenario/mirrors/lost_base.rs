@@ -14,8 +14,14 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
     let tasks_before = alive_tasks();
     let (source, mut source_cluster) = Site::start(world, "a.", 1, 1).await?;
     let (target, mut target_cluster) = Site::start(world, "b.", 1, 1).await?;
-    let direction =
-        Direction::add(&source, &target, &mut source_cluster, &mut target_cluster, &TargetOptions::default()).await?;
+    let direction = Direction::add(
+        &source,
+        &target,
+        &mut source_cluster,
+        &mut target_cluster,
+        &TargetOptions::default(),
+    )
+    .await?;
     let round = || run_round(&direction, 1, RoundLimits::default());
 
     tree::put(source.admin(), "early", vec![1; 100].into()).await?;
@@ -31,7 +37,11 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 
     let outcome = round().await.map_err(|error| error.to_string());
     if outcome != Err(MirrorError::NoCommonSnapshot.to_string()) {
-        return Err(Failure::correctness(SHOWS_FAULTS, format!("a round without its base gives {outcome:?}")).into());
+        return Err(Failure::correctness(
+            SHOWS_FAULTS,
+            format!("a round without its base gives {outcome:?}"),
+        )
+        .into());
     }
 
     target.mirrors().resync(None, false).await?;

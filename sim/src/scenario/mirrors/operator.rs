@@ -2,19 +2,23 @@
 
 use super::site::{self, Direction, ROOT, Site, SiteClusters};
 use super::tree::{self, Contents};
-use super::{CATCH_UP_WITHIN, EQUALS_SOURCE, KEEPS_WRITES, MirrorRun, SHOWS_FAULTS, run_round, serve, write_once};
+use super::{
+    CATCH_UP_WITHIN, EQUALS_SOURCE, KEEPS_WRITES, MirrorRun, SHOWS_FAULTS, run_round, serve,
+    write_once,
+};
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::cluster::operator::{read_backup, replace_metadata};
 use crate::workload::checked_user::CheckedUser;
 use dfs_client::{
-    Client, ClientError, ClientSettings, ComparedBytes, FileName, MirrorError, Mirrors, RoundProgress, TargetOptions,
+    Client, ClientError, ClientSettings, ComparedBytes, FileName, MirrorError, Mirrors,
+    RoundProgress, TargetOptions,
 };
 use dfs_core::health::ProblemKind;
 use dfs_core::id::Revision;
 use dfs_core::refusal::Refusal;
 use dfs_core::wire::metadata::{
-    AdvanceMirror, Commit, CommitTarget, Expect, FileInfo, FileTarget, MirrorChange, Once, RequestKey, RoundStep,
-    SetMirroredFacts, SnapshotAction, SnapshotInfo, TraceInode,
+    AdvanceMirror, Commit, CommitTarget, Expect, FileInfo, FileTarget, MirrorChange, Once,
+    RequestKey, RoundStep, SetMirroredFacts, SnapshotAction, SnapshotInfo, TraceInode,
 };
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -94,7 +98,9 @@ impl MirrorRun<'_> {
         target.mirrors().promote(false).await?;
 
         source.shared.tally.checked(KEEPS_WRITES, 1);
-        Ok(Contents::of(target, None).await?.require(&Contents::of(source, None).await?, KEEPS_WRITES)?)
+        Ok(Contents::of(target, None)
+            .await?
+            .require(&Contents::of(source, None).await?, KEEPS_WRITES)?)
     }
 
     /// Forces a promotion during a round, writes at both sites, and fails back.
@@ -110,12 +116,15 @@ impl MirrorRun<'_> {
             sleep(delay).await;
             Box::pin(target.mirrors().promote(true)).await
         };
-        let (promotion, _) = tokio::join!(biased; promote, run_round(&self.direction, 2, self.limits));
+        let (promotion, _) =
+            tokio::join!(biased; promote, run_round(&self.direction, 2, self.limits));
         let goal = promotion?.ok_or("there was no target")?;
 
         // The promoted tree must equal a complete snapshot, even if a round was interrupted.
         let original = snapshot(source, |info| info.id == goal.id).await?;
-        Contents::of(target, None).await?.require(&Contents::of(source, Some(&original)).await?, EQUALS_SOURCE)?;
+        Contents::of(target, None)
+            .await?
+            .require(&Contents::of(source, Some(&original)).await?, EQUALS_SOURCE)?;
 
         self.write_some(target).await;
         self.write_some(source).await;
@@ -124,8 +133,9 @@ impl MirrorRun<'_> {
 
     /// Reverses the mirror, so that the old source becomes the target.
     ///
-    /// If the old source has changes that the other site lacks, this must be refused until the option `keep` saves them in a snapshot.
-    /// Such a refusal is an error unless `may_differ` is set.
+    /// If the old source has changes that the other site lacks, this must be refused until the
+    /// option `keep` saves them in a snapshot. Such a refusal is an error unless `may_differ` is
+    /// set.
     async fn fail_back(&mut self, may_differ: bool) -> Verdict {
         let new_source = self.direction.target;
         let new_target = self.direction.source;
@@ -133,13 +143,22 @@ impl MirrorRun<'_> {
         self.clusters.swap();
         let SiteClusters { source: source_cluster, target: target_cluster } = &mut self.clusters;
 
-        let error = match Direction::add(new_source, new_target, source_cluster, target_cluster, &self.options).await {
+        let error = match Direction::add(
+            new_source,
+            new_target,
+            source_cluster,
+            target_cluster,
+            &self.options,
+        )
+        .await
+        {
             Ok(direction) => {
                 self.direction = direction;
 
                 // The reversal was accepted, so the old tree must equal the common snapshot.
                 let Some(checkpoint) = new_target.role().await?.checkpoint else { return Ok(()) };
-                let common_snapshot = snapshot(new_source, |info| info.id == checkpoint.goal.id).await?;
+                let common_snapshot =
+                    snapshot(new_source, |info| info.id == checkpoint.goal.id).await?;
                 let common_contents = Contents::of(new_source, Some(&common_snapshot)).await?;
                 return Ok(old_contents.require(&common_contents, KEEPS_WRITES)?);
             }
@@ -148,7 +167,10 @@ impl MirrorRun<'_> {
 
         let is_refusal = matches!(
             error.downcast_ref(),
-            Some(MirrorError::Diverged(_) | MirrorError::Local(ClientError::Refused(Refusal::Mirror(_))))
+            Some(
+                MirrorError::Diverged(_)
+                    | MirrorError::Local(ClientError::Refused(Refusal::Mirror(_)))
+            )
         );
         if !may_differ || !is_refusal {
             return Err(error);
@@ -157,10 +179,14 @@ impl MirrorRun<'_> {
         // Retry with `keep`, which must save the old tree in a held snapshot.
         let name = format!("kept-{}", self.random.number());
         let options = TargetOptions { keep: Some(name.clone()), ..self.options.clone() };
-        self.direction = Direction::add(new_source, new_target, source_cluster, target_cluster, &options).await?;
+        self.direction =
+            Direction::add(new_source, new_target, source_cluster, target_cluster, &options)
+                .await?;
 
         let kept_snapshot = snapshot(new_target, |info| info.name == name && info.is_held).await?;
-        Ok(Contents::of(new_target, Some(&kept_snapshot)).await?.require(&old_contents, KEEPS_WRITES)?)
+        Ok(Contents::of(new_target, Some(&kept_snapshot))
+            .await?
+            .require(&old_contents, KEEPS_WRITES)?)
     }
 
     /// Deletes the source snapshot that an open round is copying.
@@ -215,8 +241,15 @@ impl MirrorRun<'_> {
         self.serve_until_problem(ProblemKind::MirrorFails).await?;
 
         let failure = target.mirrors().show().await?.activity.and_then(|activity| activity.failure);
-        if !failure.as_ref().is_some_and(|failure| failure.message.contains("cannot mirror unreadable")) {
-            return Err(Failure::correctness(SHOWS_FAULTS, format!("the file is not named: {failure:?}")).into());
+        if !failure
+            .as_ref()
+            .is_some_and(|failure| failure.message.contains("cannot mirror unreadable"))
+        {
+            return Err(Failure::correctness(
+                SHOWS_FAULTS,
+                format!("the file is not named: {failure:?}"),
+            )
+            .into());
         }
 
         self.clusters.source.recover_all().await?;
@@ -230,7 +263,8 @@ impl MirrorRun<'_> {
     async fn resync_if_needed(&mut self) -> Verdict {
         let Direction { source, target, .. } = &self.direction;
         let role = self.direction.target.role().await?;
-        let source_ids: Vec<_> = source.snapshots().list().await?.into_iter().map(|info| info.id).collect();
+        let source_ids: Vec<_> =
+            source.snapshots().list().await?.into_iter().map(|info| info.id).collect();
 
         if let Some(checkpoint) = role.base()
             && !source_ids.contains(&checkpoint.goal.id)
@@ -264,7 +298,11 @@ impl MirrorRun<'_> {
 
         require_read_only(site).await?;
         let is_shown = site.admin().admin().status().await?.has(ProblemKind::MirrorUnconfirmed);
-        if is_shown { Ok(()) } else { Err(Failure::correctness(SHOWS_FAULTS, "the role is unconfirmed").into()) }
+        if is_shown {
+            Ok(())
+        } else {
+            Err(Failure::correctness(SHOWS_FAULTS, "the role is unconfirmed").into())
+        }
     }
 
     /// Recovers one site from a backup that lacks some rounds.
@@ -300,7 +338,8 @@ impl MirrorRun<'_> {
 
     /// Tests verification on an intact mirror, and then on a corrupted one.
     ///
-    /// The first verification runs as on the command line. The service must then find the corruption, and a resync must fix it.
+    /// The first verification runs as on the command line. The service must then find the
+    /// corruption, and a resync must fix it.
     async fn verify(&mut self) -> Verdict {
         self.catch_up().await?;
 
@@ -309,7 +348,8 @@ impl MirrorRun<'_> {
         let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
             mirrors.verify(source, ComparedBytes::All, progress).await
         };
-        let runner = dfs_client::MirrorRunner::new(target.admin(), target.root, "administrator", &connect);
+        let runner =
+            dfs_client::MirrorRunner::new(target.admin(), target.root, "administrator", &connect);
         let report = Box::pin(runner.take_over(true, &|_| (), verify)).await?;
         if report.differences > 0 {
             return Err(Failure::correctness(EQUALS_SOURCE, format!("{report:?}")).into());
@@ -337,12 +377,16 @@ impl MirrorRun<'_> {
         let step = |step| AdvanceMirror { directory: FileTarget::Inode(target.root), step };
 
         // Prepare one request that zeroes the file, and one that restores its metadata.
-        let zeros =
-            Commit { ranges: Vec::new(), ..Commit::whole(CommitTarget::Inode(file.inode), Expect::Any, file.size) };
+        let zeros = Commit {
+            ranges: Vec::new(),
+            ..Commit::whole(CommitTarget::Inode(file.inode), Expect::Any, file.size)
+        };
         let FileInfo { inode, attributes, extended, .. } = file;
         let commit = target.role().await?.checkpoint.ok_or("there is no checkpoint")?.number;
-        let inode_trace =
-            user.ask(&TraceInode { revision: Revision { inode, commit } }).await.map_err(|failure| failure.error)?;
+        let inode_trace = user
+            .ask(&TraceInode { revision: Revision { inode, commit } })
+            .await
+            .map_err(|failure| failure.error)?;
         let digests = inode_trace.and_then(|inode_trace| inode_trace.digests);
         let facts = SetMirroredFacts { inode, attributes, extended, digests, is_kept: true };
 
@@ -350,8 +394,12 @@ impl MirrorRun<'_> {
         user.ask(&Once { key: new_key().await?, request: step(RoundStep::Restore) })
             .await
             .map_err(|failure| failure.error)?;
-        user.ask(&Once { key: new_key().await?, request: zeros }).await.map_err(|failure| failure.error)?;
-        user.ask(&Once { key: new_key().await?, request: facts }).await.map_err(|failure| failure.error)?;
+        user.ask(&Once { key: new_key().await?, request: zeros })
+            .await
+            .map_err(|failure| failure.error)?;
+        user.ask(&Once { key: new_key().await?, request: facts })
+            .await
+            .map_err(|failure| failure.error)?;
         Ok(user
             .ask(&Once { key: new_key().await?, request: step(RoundStep::Complete) })
             .await
@@ -378,7 +426,10 @@ impl MirrorRun<'_> {
 }
 
 /// Returns the site's last snapshot that matches `predicate`. Fails if there is none.
-async fn snapshot(site: &Site, predicate: impl Fn(&SnapshotInfo) -> bool) -> Result<SnapshotInfo, AnyError> {
+async fn snapshot(
+    site: &Site,
+    predicate: impl Fn(&SnapshotInfo) -> bool,
+) -> Result<SnapshotInfo, AnyError> {
     let info = site.snapshots().list().await?.into_iter().rfind(predicate);
     Ok(info.ok_or_else(|| Failure::correctness(KEEPS_WRITES, "a snapshot is missing"))?)
 }
@@ -388,6 +439,9 @@ async fn require_read_only(site: &Site) -> Verdict {
     site.shared.tally.checked(ONE_SITE_WRITES, 1);
     match tree::put(site.admin(), "refused", Default::default()).await {
         Err(ClientError::Refused(Refusal::Mirror(_))) => Ok(()),
-        other => Err(Failure::correctness(ONE_SITE_WRITES, format!("a write ends with {other:?}")).into()),
+        other => {
+            Err(Failure::correctness(ONE_SITE_WRITES, format!("a write ends with {other:?}"))
+                .into())
+        }
     }
 }

@@ -14,7 +14,8 @@ pub const MIRROR_TASKS: &[TaskName] = &[TaskName::MirrorRunner];
 
 /// Maximum time until `status` shows a panic.
 ///
-/// This is shorter than the leader's timeout for a silent runner, which the restarted runner must not wait for.
+/// This is shorter than the leader's timeout for a silent runner, which the restarted runner must
+/// not wait for.
 const SHOWN_WITHIN: Duration = Duration::from_millis(MIRROR_SILENCE_MS / 2);
 /// The pause between two checks. It is shorter than the pause before a restart.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -46,7 +47,8 @@ impl MirrorRun<'_> {
                 for (machine, node) in target.paths_to(source) {
                     cluster.network.cut(machine, node);
                 }
-                until(target, SHOWS_FAULTS, SHOWN_WITHIN, |status| shows_panic(status, task)).await?;
+                until(target, SHOWS_FAULTS, SHOWN_WITHIN, |status| shows_panic(status, task))
+                    .await?;
 
                 cluster.network.heal();
                 site::connect(source, target, cluster, *link);
@@ -68,7 +70,8 @@ impl MirrorRun<'_> {
 
 fn shows_panic(status: &MirrorStatus, task: TaskName) -> bool {
     let failure = status.activity.as_ref().and_then(|activity| activity.failure.as_ref());
-    status.fault().is_some() && failure.is_some_and(|failure| failure.message.contains(&format!("{task} panicked")))
+    status.fault().is_some()
+        && failure.is_some_and(|failure| failure.message.contains(&format!("{task} panicked")))
 }
 
 /// Waits until the mirror has copied a new snapshot, and has no fault.
@@ -76,7 +79,8 @@ async fn until_caught_up(source: &Site, target: &Site) -> Verdict {
     let old_snapshots = source.snapshots().list().await?;
     let has_caught_up = |status: &MirrorStatus| {
         let Some(checkpoint) = status.target().and_then(|role| role.base()) else { return false };
-        status.fault().is_none() && old_snapshots.iter().all(|snapshot| snapshot.id != checkpoint.goal.id)
+        status.fault().is_none()
+            && old_snapshots.iter().all(|snapshot| snapshot.id != checkpoint.goal.id)
     };
 
     until(target, CATCHES_UP, CATCH_UP_WITHIN, has_caught_up).await

@@ -8,8 +8,8 @@ use crate::workload::checked_user::SharedRecords;
 use crate::world::SimWorld;
 use crate::world::network::Link;
 use dfs_client::{
-    Client, ClientError, ClientSettings, FileName, Identity, InodeId, Mirrors, RoundLimits, Snapshots, TargetOptions,
-    World,
+    Client, ClientError, ClientSettings, FileName, Identity, InodeId, Mirrors, RoundLimits,
+    Snapshots, TargetOptions, World,
 };
 use dfs_core::settings::ClusterSettings;
 use dfs_core::time::FileTime;
@@ -67,7 +67,10 @@ impl Site {
         storage_nodes: u64,
     ) -> Result<(Site, TestCluster), AnyError> {
         let shape = ClusterShape { site, ..ClusterShape::of(metadata_nodes, storage_nodes, 3) };
-        let settings = ClusterSettings { replication: storage_nodes.min(3) as u8, ..ClusterSettings::default() };
+        let settings = ClusterSettings {
+            replication: storage_nodes.min(3) as u8,
+            ..ClusterSettings::default()
+        };
         let (mut cluster, users) = Cluster::prepare(world, shape)?;
         cluster.start().await?;
         cluster.initialise(0, settings).await?;
@@ -77,7 +80,8 @@ impl Site {
         let cluster = TestCluster::new(world, cluster, &users);
         cluster.until_whole(&users[0]).await?;
 
-        let root = users[0].client().tree().make_directory(FileName::new(ROOT)?, FileTime(1)).await?.inode;
+        let root =
+            users[0].client().tree().make_directory(FileName::new(ROOT)?, FileTime(1)).await?.inode;
         let shared = SharedRecords::new(world.tally().clone(), world.trace().clone());
         Ok((Site { users, shared, root, seeds, nodes }, cluster))
     }
@@ -101,14 +105,18 @@ impl Site {
 
     /// Returns all network paths from this site's client machines to the other site's nodes.
     pub fn paths_to(&self, other: &Site) -> Vec<(IpAddr, IpAddr)> {
-        self.users.iter().flat_map(|user| other.nodes.iter().map(|node| (user.address(), *node))).collect()
+        self.users
+            .iter()
+            .flat_map(|user| other.nodes.iter().map(|node| (user.address(), *node)))
+            .collect()
     }
 
     /// Issues a client key that this site's cluster accepts.
     async fn issue(&self, cluster: &mut TestCluster, user: &str) -> Result<Identity, AnyError> {
         let key = cluster.cluster.issue_client(user, self.users[0].world().wall_clock.now())?;
 
-        // After a recovery, admit the key: the cluster then accepts only keys that it signed itself or admitted.
+        // After a recovery, admit the key: the cluster then accepts only keys that it signed itself
+        // or admitted.
         if self.admin().history().is_some_and(|history| history.number() > 0) {
             cluster.admit_clients(&self.users[0]).await?;
         }
@@ -123,7 +131,12 @@ impl Site {
     }
 
     /// Creates a client of this site that runs on `machine`.
-    fn client(&self, machine: &User, key: &Identity, settings: ClientSettings) -> Result<Client, ClientError> {
+    fn client(
+        &self,
+        machine: &User,
+        key: &Identity,
+        settings: ClientSettings,
+    ) -> Result<Client, ClientError> {
         Client::new(machine.world(), key.clone(), self.seeds.clone(), settings)
     }
 }
@@ -166,9 +179,11 @@ impl<'s> Direction<'s> {
     ) -> Result<Direction<'s>, AnyError> {
         source.mirrors().allow(REMOTE_USER).await?;
         let source_key = source.issue(source_cluster, REMOTE_USER).await?;
-        let source_client = source.client(&target.users[0], &source_key, ClientSettings::default())?;
+        let source_client =
+            source.client(&target.users[0], &source_key, ClientSettings::default())?;
 
-        let mirror_user = target.mirrors().add(&source_client.mirrors(FileName::new(ROOT).ok()), options).await;
+        let mirror_user =
+            target.mirrors().add(&source_client.mirrors(FileName::new(ROOT).ok()), options).await;
         source_client.close().await;
 
         let target_key = target.issue(target_cluster, &mirror_user?).await?;
@@ -193,7 +208,11 @@ impl<'s> Direction<'s> {
     }
 
     /// Returns a client that connects to the source from one of the target's machines.
-    pub fn source_client(&self, machine: usize, settings: ClientSettings) -> Result<Client, ClientError> {
+    pub fn source_client(
+        &self,
+        machine: usize,
+        settings: ClientSettings,
+    ) -> Result<Client, ClientError> {
         self.source.client(&self.target.users[machine], &self.source_key, settings)
     }
 

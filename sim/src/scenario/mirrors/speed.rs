@@ -7,7 +7,10 @@ use crate::scenario::alive_tasks;
 use crate::workload::content::Content;
 use crate::world::SimWorld;
 use crate::world::network::Link;
-use dfs_client::{ClientSettings, FileName, MirrorRunner, RoundLimits, RoundProgress, TargetOptions, UploadRequest};
+use dfs_client::{
+    ClientSettings, FileName, MirrorRunner, RoundLimits, RoundProgress, TargetOptions,
+    UploadRequest,
+};
 use dfs_core::time::FileTime;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::sync::atomic::Ordering;
@@ -29,9 +32,20 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 
     let (source, mut source_cluster) = Site::start(world, "a.", 1, 1).await?;
     let (target, mut target_cluster) = Site::start(world, "b.", 1, 1).await?;
-    site::connect(&source, &target, &source_cluster, Link { delay: Duration::from_millis(40), ..local_link });
-    let direction =
-        Direction::add(&source, &target, &mut source_cluster, &mut target_cluster, &TargetOptions::default()).await?;
+    site::connect(
+        &source,
+        &target,
+        &source_cluster,
+        Link { delay: Duration::from_millis(40), ..local_link },
+    );
+    let direction = Direction::add(
+        &source,
+        &target,
+        &mut source_cluster,
+        &mut target_cluster,
+        &TargetOptions::default(),
+    )
+    .await?;
 
     let source_client = direction.source_client(1, ClientSettings::default())?;
     let target_client = direction.target_client(1)?;
@@ -49,12 +63,15 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
         Ok(Instant::now())
     };
     let round = Box::pin(mirrors.run_round(&source_client, limits, &progress));
-    let (_, first_commit, second_commit) = tokio::try_join!(biased; round, commit_time(1), commit_time(2))?;
-    let mib_per_second = (limits.piece_bytes >> 20) as f64 / (second_commit - first_commit).as_secs_f64();
+    let (_, first_commit, second_commit) =
+        tokio::try_join!(biased; round, commit_time(1), commit_time(2))?;
+    let mib_per_second =
+        (limits.piece_bytes >> 20) as f64 / (second_commit - first_commit).as_secs_f64();
 
     // Measure a round that copies many small files.
-    let put =
-        async |number| tree::put(source.admin(), &format!("{}/{number}", number % 40), vec![1; 4096].into()).await;
+    let put = async |number| {
+        tree::put(source.admin(), &format!("{}/{number}", number % 40), vec![1; 4096].into()).await
+    };
     stream::iter(0..SMALL_FILES).map(put).buffer_unordered(64).try_collect::<()>().await?;
     let started_at = Instant::now();
     Box::pin(mirrors.run_round(&source_client, limits, &progress)).await?;
@@ -62,10 +79,15 @@ pub async fn play(world: &mut SimWorld) -> Verdict {
 
     let lag = Box::pin(longest_lag(&direction)).await?;
 
-    let figures = format!("{mib_per_second:.0} MiB/s, {files_per_second:.0} small files a second, a lag of {lag:.0?}");
+    let figures = format!(
+        "{mib_per_second:.0} MiB/s, {files_per_second:.0} small files a second, a lag of {lag:.0?}"
+    );
     world.trace().record("measured", format_args!("{figures}"));
     world.tally().checked(IS_FAST, 3);
-    if mib_per_second < MIB_PER_SECOND_MIN || files_per_second < FILES_PER_SECOND_MIN || lag > LAG_MAX {
+    if mib_per_second < MIB_PER_SECOND_MIN
+        || files_per_second < FILES_PER_SECOND_MIN
+        || lag > LAG_MAX
+    {
         return Err(AnyError::from(Failure::liveness(IS_FAST, figures)));
     }
 
@@ -84,7 +106,9 @@ async fn longest_lag(direction: &Direction<'_>) -> Result<Duration, AnyError> {
             let pause = sleep(Duration::from_millis(100));
             tree::put(direction.source.admin(), &name, vec![1; 4096].into()).await?;
             if number % 10 == 0 {
-                lag_max = lag_max.max(direction.target.mirrors().show().await?.lag().ok_or("there is no target")?);
+                lag_max = lag_max.max(
+                    direction.target.mirrors().show().await?.lag().ok_or("there is no target")?,
+                );
             }
             pause.await;
         }

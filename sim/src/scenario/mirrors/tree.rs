@@ -10,8 +10,8 @@ use dfs_core::id::Revision;
 use dfs_core::name::NameBytes;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{
-    AttributeChange, ExchangeNames, ExtendedChange, FileAttributes, FileOwner, FileType, ListEntry, ListInSnapshot,
-    ListLevel, MoveName, OpenInSnapshot, SnapshotInfo,
+    AttributeChange, ExchangeNames, ExtendedChange, FileAttributes, FileOwner, FileType, ListEntry,
+    ListInSnapshot, ListLevel, MoveName, OpenInSnapshot, SnapshotInfo,
 };
 use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
@@ -30,7 +30,9 @@ impl Contents {
         let tree = site.admin().tree();
         let in_snapshot = |inode| snapshot.map(|info| Revision { inode, commit: info.number });
         let root = match in_snapshot(site.root.in_snapshots()) {
-            Some(start) => tree.open_in_snapshot(&OpenInSnapshot { start, name: None }).await?.entry,
+            Some(start) => {
+                tree.open_in_snapshot(&OpenInSnapshot { start, name: None }).await?.entry
+            }
             None => tree.find(FileName::new(ROOT)?).await?,
         };
 
@@ -39,7 +41,8 @@ impl Contents {
         let mut files = BTreeMap::new();
         let mut descriptions = BTreeMap::new();
         while let Some((path, entry)) = pending.pop() {
-            descriptions.insert(path.clone(), format!("{:?}, {:?}", entry.attributes(), entry.extended()));
+            descriptions
+                .insert(path.clone(), format!("{:?}, {:?}", entry.attributes(), entry.extended()));
 
             let page = match entry {
                 ListEntry::File(file) => {
@@ -48,25 +51,47 @@ impl Contents {
                 }
                 ListEntry::Directory(directory) => match in_snapshot(directory.inode) {
                     Some(directory) => {
-                        tree.list_in_snapshot(ListInSnapshot { directory, after: None, limit: PAGE }).await?
+                        tree.list_in_snapshot(ListInSnapshot {
+                            directory,
+                            after: None,
+                            limit: PAGE,
+                        })
+                        .await?
                     }
                     None => {
                         let prefix = NameBytes::default();
-                        tree.list_level_page(&ListLevel { start: directory.inode, prefix, after: None, limit: PAGE })
-                            .await?
+                        tree.list_level_page(&ListLevel {
+                            start: directory.inode,
+                            prefix,
+                            after: None,
+                            limit: PAGE,
+                        })
+                        .await?
                     }
                 },
             };
             assert!(!page.more, "{path} has too many names");
-            pending.extend(page.entries.into_iter().map(|entry| (format!("{path}{}", entry.text()), entry)));
+            pending.extend(
+                page.entries.into_iter().map(|entry| (format!("{path}{}", entry.text()), entry)),
+            );
         }
 
         // Add each file's hard links, size and digest.
-        let reads = files.values().map(async |file| client.download(file, &Default::default())?.read_all().await);
+        let reads = files
+            .values()
+            .map(async |file| client.download(file, &Default::default())?.read_all().await);
         for ((path, file), bytes) in files.iter().zip(try_join_all(reads).await?) {
-            let names: Vec<_> =
-                files.iter().filter(|(_, other)| other.inode == file.inode).map(|(name, _)| name).collect();
-            let facts = format!(", {} links {names:?}, {} bytes {:?}", file.links, bytes.len(), Digest::of(&bytes));
+            let names: Vec<_> = files
+                .iter()
+                .filter(|(_, other)| other.inode == file.inode)
+                .map(|(name, _)| name)
+                .collect();
+            let facts = format!(
+                ", {} links {names:?}, {} bytes {:?}",
+                file.links,
+                bytes.len(),
+                Digest::of(&bytes)
+            );
             descriptions.entry(path.clone()).or_default().push_str(&facts);
         }
 
@@ -94,13 +119,17 @@ fn name(relative_path: &str) -> FileName {
 
 /// Creates or replaces a file.
 pub async fn put(client: &Client, relative_path: &str, content: Bytes) -> Result<(), ClientError> {
-    let request = UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(relative_path), FileTime(7)) };
+    let request = UploadRequest {
+        replace: Replace::Any,
+        ..UploadRequest::new(name(relative_path), FileTime(7))
+    };
     Box::pin(client.upload(content, request)).await.map(drop)
 }
 
 /// Returns a random relative path of one to three components.
 fn random_path(random: &mut Random) -> String {
-    let components: Vec<_> = (0..=random.index(3)).map(|_| ["a", "b", "c"][random.index(3)]).collect();
+    let components: Vec<_> =
+        (0..=random.index(3)).map(|_| ["a", "b", "c"][random.index(3)]).collect();
     components.join("/")
 }
 
@@ -122,29 +151,42 @@ pub async fn change_at_random(client: &Client, random: &mut Random) -> Result<()
     match (random.index(15), tree.stat(path.clone()).await) {
         (0..=2, _) => put(client, &relative_path, content.into()).await,
         (3, _) => tree.make_directory(path, FileTime(8)).await.map(drop),
-        (4 | 5, _) => {
-            tree.rename(MoveName { from: path.into(), to: to.into(), replaces: true, expected: None }).await.map(drop)
-        }
-        (6 | 7, _) => tree.exchange(ExchangeNames { paths: [path.into(), to.into()], expected: None }).await.map(drop),
+        (4 | 5, _) => tree
+            .rename(MoveName { from: path.into(), to: to.into(), replaces: true, expected: None })
+            .await
+            .map(drop),
+        (6 | 7, _) => tree
+            .exchange(ExchangeNames { paths: [path.into(), to.into()], expected: None })
+            .await
+            .map(drop),
         (8, _) => {
             let mode = Some((number as u32 & 0o7777).into());
             let owner = Some(FileOwner { user: number as u32 % 3, group: 1 });
-            let extended = ExtendedChange { name: "user.a".to_owned(), value: content.first().map(|byte| vec![*byte]) };
+            let extended = ExtendedChange {
+                name: "user.a".to_owned(),
+                value: content.first().map(|byte| vec![*byte]),
+            };
             let change = AttributeChange { mode, owner, ..Default::default() };
             tree.set_attributes(path, change, Some(extended)).await.map(drop)
         }
         (9 | 10, Ok(file)) => tree.link(file.inode, to, true).await.map(drop),
-        (11..=13, Ok(file)) if file.attributes.file_type == FileType::Regular && !content.is_empty() => {
+        (11..=13, Ok(file))
+            if file.attributes.file_type == FileType::Regular && !content.is_empty() =>
+        {
             Box::pin(client.overwrite(&file, random.within(0..=100_000), &content[..])).await?;
 
             // Restore the modification time in half of the cases, as programs such as rsync do.
             let modified = number.is_multiple_of(2).then_some(file.attributes.modified);
-            tree.set_attributes(path, AttributeChange { modified, ..Default::default() }, None).await.map(drop)
+            tree.set_attributes(path, AttributeChange { modified, ..Default::default() }, None)
+                .await
+                .map(drop)
         }
         (_, Ok(_)) => tree.delete(path, None).await.map(drop),
         (9, Err(_)) => {
             let link = FileAttributes { file_type: FileType::Symlink, ..FileTime(9).into() };
-            Box::pin(client.upload(Bytes::from(other_path), UploadRequest::new(path, link))).await.map(drop)
+            Box::pin(client.upload(Bytes::from(other_path), UploadRequest::new(path, link)))
+                .await
+                .map(drop)
         }
         (choice, Err(_)) => tree.remove_directory(path, choice == 14, None).await,
     }

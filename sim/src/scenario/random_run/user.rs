@@ -26,7 +26,12 @@ const ATTACK_PPM: u32 = 10_000;
 const GROUP_BYTES: u64 = CHUNK_BYTES as u64 * CHUNKS_PER_GROUP as u64;
 
 /// Runs the operations of one user until `gate` ends the work.
-pub(super) async fn run_user(user: CheckedUser<'_>, mut random: Random, gate: &WorkGate, plan: &RunPlan) -> Verdict {
+pub(super) async fn run_user(
+    user: CheckedUser<'_>,
+    mut random: Random,
+    gate: &WorkGate,
+    plan: &RunPlan,
+) -> Verdict {
     let shared_names = (0..SHARED_NAMES).map(|number| FileName::new(format!("shared/{number}")));
     let shared_names: Vec<FileName> = shared_names.collect::<Result<_, _>>()?;
     let directory = FileName::new("shared")?;
@@ -43,7 +48,8 @@ pub(super) async fn run_user(user: CheckedUser<'_>, mut random: Random, gate: &W
         gate.busy.set(gate.busy.get() + 1);
         let shared_name = &shared_names[usize::try_from(random.within(0..=SHARED_NAMES - 1))?];
 
-        // Some plans have a read-only user, which must find a new leader without the help of write errors.
+        // Some plans have a read-only user, which must find a new leader without the help of write
+        // errors.
         let is_read_only = plan.has_reader && user.number == 1;
         if plan.changes_settings && random.chance(SETTINGS_PPM) {
             if random.within(0..=2) == 0 && !is_read_only {
@@ -78,14 +84,20 @@ pub(super) async fn run_user(user: CheckedUser<'_>, mut random: Random, gate: &W
             }
             25..=38 => upload(user, shared_name, RetrySource::OtherSource, &mut random).await?,
             39..=44 => {
-                let mode = if random.chance(200_000) { random_vanishing(&mut random) } else { UploadMode::Plain };
+                let mode = if random.chance(200_000) {
+                    random_vanishing(&mut random)
+                } else {
+                    UploadMode::Plain
+                };
                 user.overwrite(shared_name, random_size(&mut random), mode).await?;
             }
             45..=51 => drop(user.delete(shared_name).await?),
             52..=54 => {
                 // Never use the old name again, because the outcome of the move may stay unknown.
                 if !own_names.is_empty() {
-                    let name = own_names.swap_remove(usize::try_from(random.within(0..=own_names.len() as u64 - 1))?);
+                    let name = own_names.swap_remove(usize::try_from(
+                        random.within(0..=own_names.len() as u64 - 1),
+                    )?);
                     user.rename(&name, shared_name).await?;
                 }
             }
@@ -99,7 +111,10 @@ pub(super) async fn run_user(user: CheckedUser<'_>, mut random: Random, gate: &W
                 }
             }
             58..=67 => drop(user.stat(shared_name).await?),
-            68..=70 => drop(user.read_in_halves(shared_name, Duration::from_millis(random.within(0..=3_000))).await?),
+            68..=70 => drop(
+                user.read_in_halves(shared_name, Duration::from_millis(random.within(0..=3_000)))
+                    .await?,
+            ),
             71..=80 => drop(user.read(shared_name, random.chance(500_000)).await?),
             81..=95 => {
                 if let Some(name) = random.pick(&own_names) {
@@ -126,7 +141,12 @@ enum RetrySource {
 }
 
 /// Uploads a file in a randomly chosen way. Sometimes tries again if the upload fails.
-async fn upload(user: CheckedUser<'_>, name: &FileName, retry: RetrySource, random: &mut Random) -> Verdict {
+async fn upload(
+    user: CheckedUser<'_>,
+    name: &FileName,
+    retry: RetrySource,
+    random: &mut Random,
+) -> Verdict {
     let size = random_size(random);
     let mode = match random.within(0..=99) {
         0..=69 => UploadMode::Plain,
@@ -155,7 +175,8 @@ fn random_vanishing(random: &mut Random) -> UploadMode {
 
 /// Returns a random file size in bytes.
 ///
-/// The size is zero, small, near a chunk or group boundary, or several groups. A group consists of consecutive chunks that are stored on the same nodes.
+/// The size is zero, small, near a chunk or group boundary, or several groups. A group consists of
+/// consecutive chunks that are stored on the same nodes.
 fn random_size(random: &mut Random) -> u64 {
     let chunk = u64::from(CHUNK_BYTES);
     match random.within(0..=99) {

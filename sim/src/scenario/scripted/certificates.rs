@@ -7,24 +7,29 @@ use dfs_core::wire::metadata::Health;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("three-years", 3, 4, three_years)
-            .with_root()
-            .shows("Certificates renew themselves for three years, and machines that were off for six months come back (162)."),
-        scripted("off-for-a-year", 3, 4, off_for_a_year)
-            .with_root()
-            .shows("Metadata nodes sign their own expired certificates, and the recovery key renews that of a storage node (162)."),
-        scripted("renewed-ahead", 3, 3, renewed_ahead)
-            .with_root()
-            .shows("A certificate that was signed while a clock was months ahead works when the clock is right again (162)."),
-        scripted("rotation", 3, 4, rotation)
-            .with_root()
-            .shows("The issuer is replaced during an upload, and nodes that were off meanwhile come back (163)."),
-        scripted("rotation-missed", 3, 3, rotation_missed)
-            .with_root()
-            .shows("A metadata node that was off during a rotation forms a majority with one that was not (163)."),
-        scripted("rotation-lost", 3, 3, rotation_lost)
-            .with_root()
-            .shows("A rotation also replaces an issuer that is newer than the restored backup (163)."),
+        scripted("three-years", 3, 4, three_years).with_root().shows(
+            "Certificates renew themselves for three years, and machines that were off for six \
+             months come back (162).",
+        ),
+        scripted("off-for-a-year", 3, 4, off_for_a_year).with_root().shows(
+            "Metadata nodes sign their own expired certificates, and the recovery key renews that \
+             of a storage node (162).",
+        ),
+        scripted("renewed-ahead", 3, 3, renewed_ahead).with_root().shows(
+            "A certificate that was signed while a clock was months ahead works when the clock is \
+             right again (162).",
+        ),
+        scripted("rotation", 3, 4, rotation).with_root().shows(
+            "The issuer is replaced during an upload, and nodes that were off meanwhile come back \
+             (163).",
+        ),
+        scripted("rotation-missed", 3, 3, rotation_missed).with_root().shows(
+            "A metadata node that was off during a rotation forms a majority with one that was \
+             not (163).",
+        ),
+        scripted("rotation-lost", 3, 3, rotation_lost).with_root().shows(
+            "A rotation also replaces an issuer that is newer than the restored backup (163).",
+        ),
     ]
 }
 
@@ -40,7 +45,8 @@ async fn three_years(stage: &Stage<'_>) {
 
     // Switch two machines off just before their first renewal.
     stage.pass_days(119).await;
-    let offline_nodes = [stage.inject(Stop, Storage(1)).await, stage.inject(PowerCut, Follower).await];
+    let offline_nodes =
+        [stage.inject(Stop, Storage(1)).await, stage.inject(PowerCut, Follower).await];
     stage.pass_days(183).await;
     for node in offline_nodes {
         stage.recover(node).await;

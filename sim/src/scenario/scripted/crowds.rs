@@ -6,10 +6,15 @@ use crate::scenario::stage::Nodes::AllStorage;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("many-at-once", 3, 3, many_at_once)
-            .shows("One user sends far more requests than nodes accept at once: all succeed, and others are served."),
+        scripted("many-at-once", 3, 3, many_at_once).shows(
+            "One user sends far more requests than nodes accept at once: all succeed, and others \
+             are served.",
+        ),
         scripted("writer-waits-its-turn", 3, 3, writer_waits_its_turn)
-            .shows("Two users take all permits of the storage nodes: a third user waits, and abandons no node.")
+            .shows(
+                "Two users take all permits of the storage nodes: a third user waits, and \
+                 abandons no node.",
+            )
             .users_who_know(&[&[1, 2, 3]]),
     ]
 }
@@ -37,10 +42,13 @@ async fn writer_waits_its_turn(stage: &Stage<'_>) {
 
     // Hang the disks, so that the writes of two users hold all permits.
     stage.inject(HungSync, AllStorage).await;
-    let floods = [1, 2].map(|user| stage.by_user(user).upload_flood(&format!("flood-{user}"), 80, kib(1)).spawn());
+    let floods = [1, 2]
+        .map(|user| stage.by_user(user).upload_flood(&format!("flood-{user}"), 80, kib(1)).spawn());
     stage.wait(milliseconds(500)).await;
 
-    // The third user must wait instead of switching nodes. It has no other transfer, so only keep-alives show that a primary is alive. Its two chunks start together, so neither can reveal a faster node.
+    // The third user must wait instead of switching nodes. It has no other transfer, so only
+    // keep-alives show that a primary is alive. Its two chunks start together, so neither can
+    // reveal a faster node.
     let upload = stage.by_user(3).upload("calm/a", kib(128)).spawn();
     stage.wait(seconds(2)).await;
     stage.recover(AllStorage).await;

@@ -8,28 +8,41 @@ use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Holder, L
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("power-lost", 3, 3, power_lost)
-            .shows("A storage node loses power at any moment of an upload: acknowledged files are whole (54)."),
-        scripted("power-lost-everywhere", 3, 3, power_lost_everywhere)
-            .shows("All nodes lose power at any moment of an upload or a delete: older files are whole (54)."),
+        scripted("power-lost", 3, 3, power_lost).shows(
+            "A storage node loses power at any moment of an upload: acknowledged files are whole \
+             (54).",
+        ),
+        scripted("power-lost-everywhere", 3, 3, power_lost_everywhere).shows(
+            "All nodes lose power at any moment of an upload or a delete: older files are whole \
+             (54).",
+        ),
         scripted("full-disk", 3, 4, full_disk)
             .shows("A node whose disk is full accepts no new chunk, and the other nodes do (55)."),
         scripted("full-disks", 3, 3, full_disks)
             .shows("Nodes with full disks refuse uploads early, serve reads, and recover (55)."),
-        scripted("full-before-it-joins", 3, 4, full_before_it_joins)
-            .shows("A new node whose disk is full joins the cluster once there is free space (55)."),
-        scripted("failed-sync", 3, 4, failed_sync)
-            .shows("A node whose fsync fails exits with the reason, and acknowledges nothing more (56)."),
-        scripted("failed-sync-forgotten", 3, 3, failed_sync_forgotten)
-            .shows("After a restart, a node does not count data as durable whose fsync failed (56)."),
-        scripted("failed-log", 3, 3, failed_log)
-            .shows("A metadata node whose log fails exits with the reason, and the others continue (56)."),
-        scripted("log-behind-the-state", 3, 3, log_behind_the_state)
-            .shows("A log that lost entries to a failed fsync is cut only as far as the state is durable (33, 56)."),
+        scripted("full-before-it-joins", 3, 4, full_before_it_joins).shows(
+            "A new node whose disk is full joins the cluster once there is free space (55).",
+        ),
+        scripted("failed-sync", 3, 4, failed_sync).shows(
+            "A node whose fsync fails exits with the reason, and acknowledges nothing more (56).",
+        ),
+        scripted("failed-sync-forgotten", 3, 3, failed_sync_forgotten).shows(
+            "After a restart, a node does not count data as durable whose fsync failed (56).",
+        ),
+        scripted("failed-log", 3, 3, failed_log).shows(
+            "A metadata node whose log fails exits with the reason, and the others continue (56).",
+        ),
+        scripted("log-behind-the-state", 3, 3, log_behind_the_state).shows(
+            "A log that lost entries to a failed fsync is cut only as far as the state is durable \
+             (33, 56).",
+        ),
         scripted("older-disk", 3, 3, older_disk)
             .shows("No file is lost if a node returns with an older copy of its disk (26)."),
         scripted("damaged-stores", 3, 3, damaged_stores)
-            .shows("Nodes restore key-value stores that do not open, from the Raft log and from chunks (71).")
+            .shows(
+                "Nodes restore key-value stores that do not open, from the Raft log and from \
+                 chunks (71).",
+            )
             .snapshots_every(100),
     ]
 }
@@ -86,7 +99,12 @@ async fn power_lost(stage: &Stage<'_>) {
 }
 
 /// Uploads a file, and cuts a storage node's power `delay_ms` after the upload starts.
-async fn upload_despite_power_cut(stage: &Stage<'_>, name: &'static str, bytes: u64, delay_ms: u64) {
+async fn upload_despite_power_cut(
+    stage: &Stage<'_>,
+    name: &'static str,
+    bytes: u64,
+    delay_ms: u64,
+) {
     let upload = stage.upload(name, bytes).spawn();
     stage.wait(milliseconds(delay_ms)).await;
     stage.inject(PowerCut, Storage(1)).await;
@@ -204,7 +222,8 @@ async fn failed_sync_forgotten(stage: &Stage<'_>) {
 async fn log_behind_the_state(stage: &Stage<'_>) {
     stage.churn("churn", 16).await;
 
-    // Repeat the steps, because only sometimes does the node apply its last log entry before that entry's fsync fails.
+    // Repeat the steps, because only sometimes does the node apply its last log entry before that
+    // entry's fsync fails.
     for _ in 0..8 {
         let follower = stage.inject(SlowDisk, Follower).await;
         let log_number = stage.log_number(follower).await;

@@ -1,13 +1,17 @@
 //! Scenarios about downloads while replicas fail.
 
 use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted, seconds};
-use crate::cluster::fault::FaultKind::{BadLink, Crash, Pause, PowerCut, SlowDisk, SlowLink, StallingDisk, Unplug};
+use crate::cluster::fault::FaultKind::{
+    BadLink, Crash, Pause, PowerCut, SlowDisk, SlowLink, StallingDisk, Unplug,
+};
 use crate::scenario::stage::Nodes::{AllStorage, Holder, Storage};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("replica-down", 3, 3, replica_down).shows("A reader uses another replica if one is down (26)."),
-        scripted("replica-slow", 3, 3, replica_slow).shows("A slow replica does not delay a reader for long (26)."),
+        scripted("replica-down", 3, 3, replica_down)
+            .shows("A reader uses another replica if one is down (26)."),
+        scripted("replica-slow", 3, 3, replica_slow)
+            .shows("A slow replica does not delay a reader for long (26)."),
         scripted("replica-corrupt", 3, 3, replica_corrupt)
             .shows("A flipped bit is never served: another replica is read (26, 28)."),
         scripted("range-of-rotten-copies", 3, 3, range_of_rotten_copies)
@@ -15,12 +19,16 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .large_chunks(),
         scripted("cut-off-download", 3, 3, cut_off_download)
             .shows("An interrupted download resumes, and never mixes two files (8, 13)."),
-        scripted("replica-dies", 3, 3, replica_dies).shows("A replica that dies during a download is replaced (26)."),
-        scripted("replica-hangs", 3, 3, replica_hangs).shows("A node that hangs does not hang a reader (27)."),
-        scripted("one-bad-node", 3, 3, one_bad_node)
-            .shows("One bad node delays a reader by less than a second, whatever its fault (26, 27)."),
-        scripted("no-replica", 3, 3, no_replica)
-            .shows("With all replicas down, a reader's error names the chunk that cannot be read (26)."),
+        scripted("replica-dies", 3, 3, replica_dies)
+            .shows("A replica that dies during a download is replaced (26)."),
+        scripted("replica-hangs", 3, 3, replica_hangs)
+            .shows("A node that hangs does not hang a reader (27)."),
+        scripted("one-bad-node", 3, 3, one_bad_node).shows(
+            "One bad node delays a reader by less than a second, whatever its fault (26, 27).",
+        ),
+        scripted("no-replica", 3, 3, no_replica).shows(
+            "With all replicas down, a reader's error names the chunk that cannot be read (26).",
+        ),
         scripted("one-replica-left", 3, 3, one_replica_left)
             .shows("Any one of three replicas is enough for a reader (26)."),
     ]
@@ -142,7 +150,15 @@ async fn one_bad_node(stage: &Stage<'_>) {
     stage.deliver_replies(Storage(2)).await;
     stage.wait(seconds(16)).await;
 
-    let faults = [(1, Pause), (2, StallingDisk), (3, SlowDisk), (1, SlowLink), (2, Unplug), (3, Crash), (1, BadLink)];
+    let faults = [
+        (1, Pause),
+        (2, StallingDisk),
+        (3, SlowDisk),
+        (1, SlowLink),
+        (2, Unplug),
+        (3, Crash),
+        (1, BadLink),
+    ];
     for (node, fault) in faults {
         stage.inject(fault, Storage(node)).await;
 

@@ -3,7 +3,9 @@
 //! Each scenario shows that one of these safeguards works.
 
 use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted, seconds};
-use crate::cluster::fault::FaultKind::{Crash, CutSync, EmptyDisk, Isolate, Pause, PowerCut, SlowDisk, SlowLink};
+use crate::cluster::fault::FaultKind::{
+    Crash, CutSync, EmptyDisk, Isolate, Pause, PowerCut, SlowDisk, SlowLink,
+};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Holder, Leader, NonHolder, Storage};
 use dfs_core::settings::SettingKey::TokenLifetimeMs;
 use dfs_core::wire::metadata::Health;
@@ -12,16 +14,19 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("empty-store", 3, 3, empty_store)
             .shows("The replicas of a node that returns with an empty disk are no longer counted."),
-        scripted("store-lost-meanwhile", 3, 3, store_lost_meanwhile)
-            .shows("Replicas that are lost during an upload do not count for its acknowledgement (18)."),
+        scripted("store-lost-meanwhile", 3, 3, store_lost_meanwhile).shows(
+            "Replicas that are lost during an upload do not count for its acknowledgement (18).",
+        ),
         scripted("unheard-nodes", 3, 3, unheard_nodes)
             .shows("A new leader places chunks on nodes that it has not heard from yet (37)."),
         scripted("damaged-everywhere", 3, 3, damaged_everywhere)
             .shows("A storage node refuses to serve a damaged replica (26, 28)."),
-        scripted("late-copies", 3, 3, late_copies)
-            .shows("A slow node gets its replicas after the upload, and metadata counts them (23)."),
-        scripted("overruled", 3, 3, overruled)
-            .shows("Entries of a partitioned leader disappear from its log after another is elected (30)."),
+        scripted("late-copies", 3, 3, late_copies).shows(
+            "A slow node gets its replicas after the upload, and metadata counts them (23).",
+        ),
+        scripted("overruled", 3, 3, overruled).shows(
+            "Entries of a partitioned leader disappear from its log after another is elected (30).",
+        ),
         scripted("torn-records", 3, 3, torn_records)
             .shows("A record that a power cut has torn is not counted as a replica (54)."),
         scripted("hole-in-a-segment", 3, 3, hole_in_a_segment)
@@ -31,14 +36,20 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("A power cut just after a checkpoint of the index loses no replica (54)."),
         scripted("repeated-deletion", 3, 3, repeated_deletion)
             .shows("A repeated delete request does not delete the next file of that name (20)."),
-        scripted("receipt-for-another-leader", 3, 4, receipt_for_another_leader)
-            .shows("A replica that an earlier leader ordered replaces none on a node that is back (36, 41)."),
+        scripted("receipt-for-another-leader", 3, 4, receipt_for_another_leader).shows(
+            "A replica that an earlier leader ordered replaces none on a node that is back (36, \
+             41).",
+        ),
         scripted("expired-tokens", 3, 3, expired_tokens)
             .shows("A download continues after its tokens have expired (79)."),
-        scripted("restart-without-metadata", 3, 3, restart_without_metadata)
-            .shows("Storage nodes that restart while metadata is offline still check tokens and serve (79)."),
-        scripted("cut-off-for-long", 3, 3, cut_off_for_long)
-            .shows("Storage nodes without contact to metadata serve for longer than the lifetime of tokens (79)."),
+        scripted("restart-without-metadata", 3, 3, restart_without_metadata).shows(
+            "Storage nodes that restart while metadata is offline still check tokens and serve \
+             (79).",
+        ),
+        scripted("cut-off-for-long", 3, 3, cut_off_for_long).shows(
+            "Storage nodes without contact to metadata serve for longer than the lifetime of \
+             tokens (79).",
+        ),
     ]
 }
 
@@ -131,7 +142,8 @@ async fn late_copies(stage: &Stage<'_>) {
     stage.upload("a", mib(2)).await;
     stage.recover(Storage(2)).await;
 
-    // Use a time limit that is too short for repair, so that pending replication must make the replicas.
+    // Use a time limit that is too short for repair, so that pending replication must make the
+    // replicas.
     stage.within(seconds(10)).expect_copies("a", 3).await;
 }
 
@@ -140,7 +152,8 @@ async fn overruled(stage: &Stage<'_>) {
 
     // Make an isolated leader append log entries that it cannot commit.
     let old_leader = stage.inject(Isolate, Leader).await;
-    let uploads = ["a", "b", "c"].map(|name| stage.abandon_upload(name, 100, milliseconds(400)).spawn());
+    let uploads =
+        ["a", "b", "c"].map(|name| stage.abandon_upload(name, 100, milliseconds(400)).spawn());
     stage.wait(seconds(1)).await;
     for upload in uploads {
         upload.ended().await;
@@ -176,7 +189,8 @@ async fn hole_in_a_segment(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
 
     // Abandon uploads at various points, to leave unfinished records in the segments.
-    for (name, delay_ms) in [("a", 300), ("b", 400), ("c", 500), ("d", 600), ("e", 700), ("f", 800)] {
+    for (name, delay_ms) in [("a", 300), ("b", 400), ("c", 500), ("d", 600), ("e", 700), ("f", 800)]
+    {
         let upload = stage.abandon_upload(name, mib(1), milliseconds(delay_ms)).spawn();
         stage.wait(seconds(1)).await;
         upload.ended().await;
@@ -220,7 +234,9 @@ async fn repeated_deletion(stage: &Stage<'_>) {
     let leader = stage.leader().await;
 
     // Vary the delay, so that packet loss starts before, during and after the leader's reply.
-    for (name, delay_ms) in [("a", 10), ("b", 13), ("c", 16), ("d", 19), ("e", 22), ("f", 25), ("g", 28)] {
+    for (name, delay_ms) in
+        [("a", 10), ("b", 13), ("c", 16), ("d", 19), ("e", 22), ("f", 25), ("g", 28)]
+    {
         stage.upload(name, 1).await;
         let delete = stage.delete(name).spawn();
         stage.wait(milliseconds(delay_ms)).await;
@@ -230,7 +246,8 @@ async fn repeated_deletion(stage: &Stage<'_>) {
         stage.wait(milliseconds(900)).await;
         stage.deliver_replies(leader).await;
 
-        // Wait for any outcome before requiring success, so that a broken invariant is reported first.
+        // Wait for any outcome before requiring success, so that a broken invariant is reported
+        // first.
         delete.clone().ended().await;
         delete.await;
     }
@@ -238,7 +255,8 @@ async fn repeated_deletion(stage: &Stage<'_>) {
 
 /// Completes a repair order after the leader that issued it is gone.
 ///
-/// The leader orders a new replica to replace one on a dead node. The replica is made only after another node has become leader and the dead node is back.
+/// The leader orders a new replica to replace one on a dead node. The replica is made only after
+/// another node has become leader and the dead node is back.
 async fn receipt_for_another_leader(stage: &Stage<'_>) {
     stage.upload("a", kib(60)).await;
     stage.expect_copies("a", 3).await;

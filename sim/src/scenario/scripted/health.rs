@@ -1,34 +1,49 @@
 //! Scenarios about how the leader reports nodes that fail, return or are slow.
 
 use super::{ScriptedScenario, Stage, kib, mib, scripted, seconds};
-use crate::cluster::fault::FaultKind::{Crash, CutOff, Isolate, Pause, PowerCut, SlowDisk, Stop, Unplug};
+use crate::cluster::fault::FaultKind::{
+    Crash, CutOff, Isolate, Pause, PowerCut, SlowDisk, Stop, Unplug,
+};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Leader, Storage};
 use dfs_core::wire::metadata::{ClusterSummary, Health};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("silent-node", 3, 4, silent_node)
-            .shows("A silent node is Suspect after ten seconds and Dead after thirty, and can come back (36)."),
-        scripted("new-leader", 3, 3, new_leader)
-            .shows("After a change of leaders no storage node is reported dead, and all files can be read (37)."),
+        scripted("silent-node", 3, 4, silent_node).shows(
+            "A silent node is Suspect after ten seconds and Dead after thirty, and can come back \
+             (36).",
+        ),
+        scripted("new-leader", 3, 3, new_leader).shows(
+            "After a change of leaders no storage node is reported dead, and all files can be \
+             read (37).",
+        ),
         scripted("leader-without-peers", 3, 4, leader_without_peers)
             .shows("A leader that only storage nodes and clients can reach steps down (37)."),
-        scripted("leader-stands-still", 1, 4, leader_stands_still)
-            .shows("A leader that was paused for a minute does not report all nodes dead (36, 37)."),
-        scripted("metadata-away", 3, 3, metadata_away)
-            .shows("After a minute without metadata nodes all files can be read, and no replica is lost (38)."),
+        scripted("leader-stands-still", 1, 4, leader_stands_still).shows(
+            "A leader that was paused for a minute does not report all nodes dead (36, 37).",
+        ),
+        scripted("metadata-away", 3, 3, metadata_away).shows(
+            "After a minute without metadata nodes all files can be read, and no replica is lost \
+             (38).",
+        ),
         scripted("first-seconds", 3, 3, first_seconds)
-            .shows("Files that are written in the first seconds of a cluster keep their replicas (43).")
+            .shows(
+                "Files that are written in the first seconds of a cluster keep their replicas \
+                 (43).",
+            )
             .begins_at_once(),
-        scripted("restarted-in-turn", 3, 3, restarted_in_turn).shows("A rolling restart loses no replica (40)."),
+        scripted("restarted-in-turn", 3, 3, restarted_in_turn)
+            .shows("A rolling restart loses no replica (40)."),
         scripted("cluster-restarted", 3, 3, cluster_restarted)
             .shows("The whole cluster is stopped and started: no replica is lost (40)."),
         scripted("back-from-the-dead", 3, 3, back_from_the_dead)
             .shows("The replicas of a dead node are read again after it returns (41)."),
         scripted("status-in-trouble", 3, 5, status_in_trouble)
             .shows("The status of the cluster is available and true while nodes are down (52)."),
-        scripted("slow-node", 1, 4, slow_node)
-            .shows("A storage node is reported slow while its disk is slower than those of its peers (27)."),
+        scripted("slow-node", 1, 4, slow_node).shows(
+            "A storage node is reported slow while its disk is slower than those of its peers \
+             (27).",
+        ),
     ]
 }
 
@@ -216,12 +231,18 @@ async fn status_in_trouble(stage: &Stage<'_>) {
     let one_is_suspect = |status: &ClusterSummary| {
         (status.storage_alive, status.storage_suspect) == (4, 1) && status.repair.chunks_below == 0
     };
-    stage.within(seconds(15)).expect_status("a node is Suspect, and its copies count", one_is_suspect).await;
+    stage
+        .within(seconds(15))
+        .expect_status("a node is Suspect, and its copies count", one_is_suspect)
+        .await;
 
     let one_is_dead = |status: &ClusterSummary| {
         (status.storage_alive, status.storage_dead) == (4, 1) && status.repair.chunks_below > 0
     };
-    stage.within(seconds(25)).expect_status("a node is Dead, and copies are missing", one_is_dead).await;
+    stage
+        .within(seconds(25))
+        .expect_status("a node is Dead, and copies are missing", one_is_dead)
+        .await;
 
     stage.inject(SlowDisk, AllStorage).await;
     stage.expect_honest_status(seconds(20), "a").await;
@@ -230,7 +251,13 @@ async fn status_in_trouble(stage: &Stage<'_>) {
     stage.inject(PowerCut, Storage(2)).await;
     stage.inject(PowerCut, Leader).await;
     let is_still_counting = |status: &ClusterSummary| !status.repair.listened;
-    stage.expect_status_for(seconds(20), "a new leader has not counted missing copies yet", is_still_counting).await;
+    stage
+        .expect_status_for(
+            seconds(20),
+            "a new leader has not counted missing copies yet",
+            is_still_counting,
+        )
+        .await;
     stage.expect_honest_status(seconds(30), "a").await;
     stage.expect_repaired("a", 3, Storage(2)).await;
 
@@ -240,7 +267,9 @@ async fn status_in_trouble(stage: &Stage<'_>) {
 
     stage.inject(Crash, AllStorage).await;
     let all_are_unavailable = |status: &ClusterSummary| {
-        status.storage_alive == 0 && status.repair.chunks_unavailable == 96 && status.available_bytes == 0
+        status.storage_alive == 0
+            && status.repair.chunks_unavailable == 96
+            && status.available_bytes == 0
     };
     stage.expect_status("no node has a copy", all_are_unavailable).await;
 

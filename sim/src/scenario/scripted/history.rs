@@ -13,17 +13,24 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("old-copy-of-metadata", 1, 3, old_copy).shows(
-            "Metadata that was restored from an old copy is stopped, and deletes no chunk of a newer file (72).",
+            "Metadata that was restored from an old copy is stopped, and deletes no chunk of a \
+             newer file (72).",
         ),
         scripted("old-copy-of-all-members", 3, 3, old_copy_of_all).shows(
-            "Three metadata nodes that were rolled back together are stopped, however their log has grown (72).",
+            "Three metadata nodes that were rolled back together are stopped, however their log \
+             has grown (72).",
         ),
-        scripted("recovery-clock-ahead", 1, 3, clock_ahead)
-            .shows("Storage nodes accept a second recovery, although the first one had a clock that was ahead (72)."),
-        scripted("recovery-without-storage", 1, 3, without_storage)
-            .shows("Status names a recovery that the storage nodes refuse, and another recovery repairs it (72)."),
-        scripted("unknown-chunks-discarded", 3, 3, discarded)
-            .shows("Status shows the chunks of a lost history, and an operator can discard them (72)."),
+        scripted("recovery-clock-ahead", 1, 3, clock_ahead).shows(
+            "Storage nodes accept a second recovery, although the first one had a clock that was \
+             ahead (72).",
+        ),
+        scripted("recovery-without-storage", 1, 3, without_storage).shows(
+            "Status names a recovery that the storage nodes refuse, and another recovery repairs \
+             it (72).",
+        ),
+        scripted("unknown-chunks-discarded", 3, 3, discarded).shows(
+            "Status shows the chunks of a lost history, and an operator can discard them (72).",
+        ),
     ]
 }
 
@@ -62,7 +69,8 @@ async fn clock_ahead(stage: &Stage<'_>) {
 async fn without_storage(stage: &Stage<'_>) {
     recover_ahead(stage).await;
 
-    // Recover again while the storage nodes are offline. They refuse this recovery when they return.
+    // Recover again while the storage nodes are offline. They refuse this recovery when they
+    // return.
     stage.inject(Stop, AllStorage).await;
 
     stage.lose_history(OlderDisk, Metadata(1)).await;
@@ -70,7 +78,9 @@ async fn without_storage(stage: &Stage<'_>) {
     stage.recover(AllStorage).await;
 
     stage.wait(seconds(10)).await;
-    stage.expect_metric(Metadata(1), "dfs_problems{kind=\"history_refused\",level=\"critical\"} 1").await;
+    stage
+        .expect_metric(Metadata(1), "dfs_problems{kind=\"history_refused\",level=\"critical\"} 1")
+        .await;
 
     // Another recovery, with the storage nodes online, fixes the problem.
     stage.lose_history(Crash, Metadata(1)).await;
@@ -85,7 +95,10 @@ async fn discarded(stage: &Stage<'_>) {
     stage.wait(minutes(22)).await;
 
     let is_shown = |status: &ClusterSummary| {
-        status.problems.iter().any(|problem| matches!(problem, Problem::UnknownChunks(bytes) if bytes.0 >= 30_000))
+        status
+            .problems
+            .iter()
+            .any(|problem| matches!(problem, Problem::UnknownChunks(bytes) if bytes.0 >= 30_000))
     };
     stage.expect_status("the lost file is shown", is_shown).await;
 

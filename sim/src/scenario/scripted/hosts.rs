@@ -12,21 +12,25 @@ use dfs_core::wire::metadata::{ClusterSummary, Health};
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("host-lost", 1, 6, host_lost).nodes_per_host(2).large_chunks().shows(
-            "Files that were written while one host was down and one was slow survive the loss of the third (107).",
+            "Files that were written while one host was down and one was slow survive the loss of \
+             the third (107).",
         ),
-        scripted("one-host-left", 1, 6, one_host_left)
-            .nodes_per_host(2)
-            .shows("One of three hosts acknowledges nothing unless a setting allows it, and the status says so (107)."),
-        scripted("one-zone-left", 1, 6, one_zone_left).shows("One of three zones acknowledges nothing (107)."),
+        scripted("one-host-left", 1, 6, one_host_left).nodes_per_host(2).shows(
+            "One of three hosts acknowledges nothing unless a setting allows it, and the status \
+             says so (107).",
+        ),
+        scripted("one-zone-left", 1, 6, one_zone_left)
+            .shows("One of three zones acknowledges nothing (107)."),
         scripted("single-host", 1, 3, single_host)
             .nodes_per_host(3)
             .shows("A cluster on one host is healthy, and says what it does not survive (107)."),
         scripted("host-dead", 1, 6, host_dead)
             .nodes_per_host(2)
             .shows("While a host reboots, the others get no temporary replicas (108)."),
-        scripted("host-reboots", 1, 8, host_reboots)
-            .nodes_per_host(2)
-            .shows("A host that reboots is one problem, and nothing is copied. One that stays offline is repaired."),
+        scripted("host-reboots", 1, 8, host_reboots).nodes_per_host(2).shows(
+            "A host that reboots is one problem, and nothing is copied. One that stays offline is \
+             repaired.",
+        ),
         scripted("two-hosts-away", 1, 8, two_hosts_away)
             .nodes_per_host(2)
             .shows("Repair does not wait for a host if a chunk cannot lose another one."),
@@ -34,9 +38,11 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .nodes_per_host(2)
             .shows("The backups of the metadata are on different hosts (109)."),
         scripted("growth", 1, 3, growth).with_root().begins_without_storage().shows(
-            "A cluster grows from one disk to three hosts. No upload fails, and all files get their replicas (160).",
+            "A cluster grows from one disk to three hosts. No upload fails, and all files get \
+             their replicas (160).",
         ),
-        scripted("unequal-disks", 1, 3, unequal_disks).shows("The usable space is that of the smaller disks (110)."),
+        scripted("unequal-disks", 1, 3, unequal_disks)
+            .shows("The usable space is that of the smaller disks (110)."),
     ]
 }
 
@@ -68,8 +74,11 @@ async fn host_reboots(stage: &Stage<'_>) {
     stage.inject(PowerCut, Host(4)).await;
     stage.wait(minutes(4)).await;
     let repair_waits = |status: &ClusterSummary| {
-        let is_one_problem = has_problem(status, "host_down") && !has_problem(status, "storage_nodes_degraded");
-        is_one_problem && status.repair.held_back.keys().eq([&WaitReason::HostAway]) && status.repair.copies_made == 0
+        let is_one_problem =
+            has_problem(status, "host_down") && !has_problem(status, "storage_nodes_degraded");
+        is_one_problem
+            && status.repair.held_back.keys().eq([&WaitReason::HostAway])
+            && status.repair.copies_made == 0
     };
     stage.expect_status("repair waits", repair_waits).await;
 
@@ -77,7 +86,11 @@ async fn host_reboots(stage: &Stage<'_>) {
     stage.recover(Storage(7)).await;
     stage.wait(seconds(40)).await;
     stage.recover(Storage(8)).await;
-    stage.expect_status("nothing was copied", |status| status.is_healthy() && status.repair.copies_made == 0).await;
+    stage
+        .expect_status("nothing was copied", |status| {
+            status.is_healthy() && status.repair.copies_made == 0
+        })
+        .await;
 
     // A second outage must restart the repair delay, although the first one used up part of it.
     stage.inject(PowerCut, Host(4)).await;
@@ -85,7 +98,8 @@ async fn host_reboots(stage: &Stage<'_>) {
     stage.expect_status("repair waits again", repair_waits).await;
 
     stage.wait(minutes(2)).await;
-    let is_repaired = |status: &ClusterSummary| status.repair.chunks_below == 0 && status.repair.copies_made > 0;
+    let is_repaired =
+        |status: &ClusterSummary| status.repair.chunks_below == 0 && status.repair.copies_made > 0;
     stage.expect_status("the host is repaired", is_repaired).await;
 }
 
@@ -97,8 +111,9 @@ async fn two_hosts_away(stage: &Stage<'_>) {
     stage.inject(PowerCut, Host(4)).await;
     stage.wait(seconds(60)).await;
 
-    let is_safe =
-        |status: &ClusterSummary| status.repair.copies_made > 0 && !has_problem(status, "chunks_with_last_copy");
+    let is_safe = |status: &ClusterSummary| {
+        status.repair.copies_made > 0 && !has_problem(status, "chunks_with_last_copy")
+    };
     stage.expect_status("the last copies are copied", is_safe).await;
 }
 
@@ -111,7 +126,9 @@ async fn one_host_left(stage: &Stage<'_>) {
     // Uploads must fail even before the leader notices that the second host is down.
     stage.upload("early", kib(300)).refused("needs 2 hosts").await;
     stage.upload("small", 100).refused("needs 2 hosts").await;
-    stage.expect_status("uploads are refused", |status| has_problem(status, "uploads_refused")).await;
+    stage
+        .expect_status("uploads are refused", |status| has_problem(status, "uploads_refused"))
+        .await;
 
     stage.change_settings(&[(WriteDomainsMax, 1)]).await;
     stage.upload("risky", kib(300)).await;
@@ -139,7 +156,8 @@ async fn one_zone_left(stage: &Stage<'_>) {
 async fn single_host(stage: &Stage<'_>) {
     stage.upload("a", kib(300)).await;
     let is_only_notice = |status: &ClusterSummary| {
-        has_problem(status, "few_hosts") && status.problems.iter().all(|problem| problem.severity() == Severity::Notice)
+        has_problem(status, "few_hosts")
+            && status.problems.iter().all(|problem| problem.severity() == Severity::Notice)
     };
     stage.expect_status("the host is only a notice", is_only_notice).await;
 }
@@ -155,7 +173,9 @@ async fn host_dead(stage: &Stage<'_>) {
     stage.wait(minutes(2)).await;
 
     stage.expect_copies_at_most("b", 2).await;
-    let repair_waits = |status: &ClusterSummary| status.repair.held_back.get(&WaitReason::HostAwaited) == Some(&10);
+    let repair_waits = |status: &ClusterSummary| {
+        status.repair.held_back.get(&WaitReason::HostAwaited) == Some(&10)
+    };
     stage.expect_status("all chunks wait for the host", repair_waits).await;
 
     stage.recover(Host(3)).await;
@@ -179,7 +199,8 @@ async fn unequal_disks(stage: &Stage<'_>) {
     stage.wait(seconds(10)).await;
 
     let is_limited = |status: &ClusterSummary| {
-        (mib(600)..=mib(800)).contains(&status.usable.free_bytes) && status.usable.limited_by.len() == 2
+        (mib(600)..=mib(800)).contains(&status.usable.free_bytes)
+            && status.usable.limited_by.len() == 2
     };
     stage.expect_status("two disks limit the space", is_limited).await;
 }

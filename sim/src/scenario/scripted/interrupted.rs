@@ -8,8 +8,9 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("interrupted-upload", 3, 4, interrupted_upload)
             .shows("An interrupted upload resumes, and sends only what is missing (15, 16)."),
-        scripted("interrupted-by-a-power-cut", 3, 4, interrupted_by_a_power_cut)
-            .shows("An upload resumes after power cuts of nodes that hold its first chunks (15, 16)."),
+        scripted("interrupted-by-a-power-cut", 3, 4, interrupted_by_a_power_cut).shows(
+            "An upload resumes after power cuts of nodes that hold its first chunks (15, 16).",
+        ),
         scripted("interrupted-by-a-new-leader", 3, 4, interrupted_by_a_new_leader)
             .shows("An upload resumes under another leader (15, 16, 30)."),
     ]

@@ -4,48 +4,70 @@ use super::space::minutes;
 use super::{ScriptedScenario, Stage, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{Crash, Pause, Unplug};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Leader, Metadata, User};
-use crate::workload::mount::Call::{Close, Open, Read, ReadFile, Rename, Sync, Unlink, Write, WriteFile};
+use crate::workload::mount::Call::{
+    Close, Open, Read, ReadFile, Rename, Sync, Unlink, Write, WriteFile,
+};
 use crate::workload::mount::{Access, LockCall, Program};
 use dfs_mount::Errno;
 use std::time::Duration;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("locked-counters", 1, 3, locked_counters)
-            .shows("Programs in two mounts increment counters under locks, and no increment is lost."),
-        scripted("lock-holder-paused", 1, 3, holder_paused)
-            .shows("A program that has lost its lock cannot write, unlink or rename until it closes the file."),
-        scripted("locks-return", 1, 3, locks_return)
-            .shows("A program keeps its locks and its bytes across a partition, if no other program used its files."),
+        scripted("locked-counters", 1, 3, locked_counters).shows(
+            "Programs in two mounts increment counters under locks, and no increment is lost.",
+        ),
+        scripted("lock-holder-paused", 1, 3, holder_paused).shows(
+            "A program that has lost its lock cannot write, unlink or rename until it closes the \
+             file.",
+        ),
+        scripted("locks-return", 1, 3, locks_return).shows(
+            "A program keeps its locks and its bytes across a partition, if no other program used \
+             its files.",
+        ),
         scripted("locks-stay-lost", 1, 3, locks_stay_lost).shows(
-            "Expired locks do not return after another lock or a test for one, a change, a move, a failed call or an operator's command.",
+            "Expired locks do not return after another lock or a test for one, a change, a move, \
+             a failed call or an operator's command.",
         ),
-        scripted("lock-lost-unnoticed", 1, 3, lost_unnoticed)
-            .shows("A lost lock stays lost even if the program locks again or unlocks before its mount notices."),
+        scripted("lock-lost-unnoticed", 1, 3, lost_unnoticed).shows(
+            "A lost lock stays lost even if the program locks again or unlocks before its mount \
+             notices.",
+        ),
         scripted("lock-lost-during-write", 1, 3, lost_during_write).shows(
-            "The next holder of a lock in the same mount reads none of the former holder's failed writes.",
+            "The next holder of a lock in the same mount reads none of the former holder's failed \
+             writes.",
         ),
-        scripted("lock-hands-over", 1, 3, hands_over)
-            .shows("The next holder of a lock reads what the last one has written, although it had cached the file."),
+        scripted("lock-hands-over", 1, 3, hands_over).shows(
+            "The next holder of a lock reads what the last one has written, although it had \
+             cached the file.",
+        ),
         scripted("new-file-locked", 1, 3, new_file_locked)
             .shows("Two mounts that create the same name lock the same file."),
-        scripted("created-exclusively", 1, 3, created_exclusively)
-            .shows("Only one mount at a time creates a name with O_EXCL, even if it writes nothing."),
-        scripted("log-created-twice", 1, 3, log_created_twice)
-            .shows("Two mounts that create the same log append to one file, if their users may write it."),
-        scripted("late-lock", 3, 3, late_lock)
-            .shows("A request for a lock that was interrupted or arrives late leaves no lock behind."),
-        scripted("recovery-ends-locks", 1, 3, recovery_ends_locks)
-            .shows("A recovery of the metadata ends all locks, and mounts drop what they have cached."),
-        scripted("unlinked-while-open", 1, 3, unlinked_while_open)
-            .shows("An open file outlasts its unlink, a purge and a session, and its space returns when it is closed."),
+        scripted("created-exclusively", 1, 3, created_exclusively).shows(
+            "Only one mount at a time creates a name with O_EXCL, even if it writes nothing.",
+        ),
+        scripted("log-created-twice", 1, 3, log_created_twice).shows(
+            "Two mounts that create the same log append to one file, if their users may write it.",
+        ),
+        scripted("late-lock", 3, 3, late_lock).shows(
+            "A request for a lock that was interrupted or arrives late leaves no lock behind.",
+        ),
+        scripted("recovery-ends-locks", 1, 3, recovery_ends_locks).shows(
+            "A recovery of the metadata ends all locks, and mounts drop what they have cached.",
+        ),
+        scripted("unlinked-while-open", 1, 3, unlinked_while_open).shows(
+            "An open file outlasts its unlink, a purge and a session, and its space returns when \
+             it is closed.",
+        ),
         scripted("edited-while-open", 1, 3, edited_while_open).shows(
-            "A file that another mount changes keeps its inode and its locks, and an open reader sees the change.",
+            "A file that another mount changes keeps its inode and its locks, and an open reader \
+             sees the change.",
         ),
         scripted("locks-outlive-leaders", 3, 3, outlive_leaders)
             .shows("Neither the death of the leader nor a minute without one ends a lock."),
-        scripted("dead-mount-unlocks", 3, 3, dead_mount_unlocks).shows("The locks of a dead mount end within 30 s."),
-        scripted("uncontended-lock", 3, 3, uncontended_lock).shows("An uncontended lock costs one round trip."),
+        scripted("dead-mount-unlocks", 3, 3, dead_mount_unlocks)
+            .shows("The locks of a dead mount end within 30 s."),
+        scripted("uncontended-lock", 3, 3, uncontended_lock)
+            .shows("An uncontended lock costs one round trip."),
     ]
 }
 
@@ -71,7 +93,12 @@ async fn locked_counters(stage: &Stage<'_>) {
 async fn holder_paused(stage: &Stage<'_>) {
     let [mut holder, mut rival] = open_twice(stage).await;
     let mut bystander = holder.spawn();
-    stage.execute(&mut bystander, [Open(1, "other".into(), Access::CREATE), Write(1, 0, "one".into())]).await;
+    stage
+        .execute(
+            &mut bystander,
+            [Open(1, "other".into(), Access::CREATE), Write(1, 0, "one".into())],
+        )
+        .await;
 
     stage.lock(&holder, 1, RECORD).await;
     stage.execute(&mut holder, [Write(1, 0, "lost".into())]).await;
@@ -79,12 +106,18 @@ async fn holder_paused(stage: &Stage<'_>) {
     // Pause the holder's machine until its session expires and the rival gets the lock.
     stage.inject(Pause, User(1)).await;
     stage.lock(&rival, 1, &RECORD.waiting(seconds(30))).await;
-    stage.execute(&mut rival, [WriteFile("journal".into(), "old".into()), Write(1, 0, "new".into()), Sync(1)]).await;
+    stage
+        .execute(
+            &mut rival,
+            [WriteFile("journal".into(), "old".into()), Write(1, 0, "new".into()), Sync(1)],
+        )
+        .await;
     stage.recover(User(1)).await;
 
     // Every change by the former holder must fail, even to other files.
     let journal = || "journal".to_owned();
-    let changes = [Unlink(journal()), Rename(journal(), "moved".into()), WriteFile(journal(), "lost".into())];
+    let changes =
+        [Unlink(journal()), Rename(journal(), "moved".into()), WriteFile(journal(), "lost".into())];
     for call in changes.into_iter().chain([Sync(1)]) {
         stage.expect_error(&mut holder, [call], Errno::IO).await;
     }
@@ -116,7 +149,11 @@ async fn locks_return(stage: &Stage<'_>) {
     let holder_sessions = stage.sessions().await;
 
     // Vary which kind of request is the first to find that the session has expired.
-    for first_calls in [vec![Sync(1)], vec![WriteFile("journal".into(), "".into()), Unlink("journal".into())], vec![]] {
+    for first_calls in [
+        vec![Sync(1)],
+        vec![WriteFile("journal".into(), "".into()), Unlink("journal".into())],
+        vec![],
+    ] {
         stage.execute(&mut holder, [Write(1, 0, "new".into())]).await;
         stage.inject(Pause, User(1)).await;
         stage.wait(minutes(1)).await;
@@ -173,7 +210,8 @@ async fn locks_stay_lost(stage: &Stage<'_>) {
     for cause in causes {
         stage.lock(&holder, 1, RECORD).await;
         if cause == LossCause::UnlockFails {
-            // Also take a flock. It must be lost together with the record lock, whose unlock fails below.
+            // Also take a flock. It must be lost together with the record lock, whose unlock fails
+            // below.
             stage.lock(&holder, 1, FLOCK).await;
         }
 
@@ -184,16 +222,23 @@ async fn locks_stay_lost(stage: &Stage<'_>) {
 
         match cause {
             LossCause::RivalLocks => stage.lock(&rival, 1, &FLOCK.shared()).await,
-            LossCause::RivalWrites => stage.execute(&mut rival, [Write(1, 0, "your".into()), Sync(1)]).await,
+            LossCause::RivalWrites => {
+                stage.execute(&mut rival, [Write(1, 0, "your".into()), Sync(1)]).await
+            }
             LossCause::RivalRenames => {
-                let renames = [Rename("file".into(), "moved".into()), Rename("moved".into(), "file".into())];
+                let renames =
+                    [Rename("file".into(), "moved".into()), Rename("moved".into(), "file".into())];
                 stage.execute(&mut rival, renames).await
             }
             LossCause::OperatorEndsSession => stage.end_these_sessions(sessions).await,
             LossCause::LockIsTested => stage.expect_free("shared/file").await,
-            LossCause::UnlockFails => stage.fail_to_lock(&holder, 1, &RECORD.unlock(), Errno::IO).await,
+            LossCause::UnlockFails => {
+                stage.fail_to_lock(&holder, 1, &RECORD.unlock(), Errno::IO).await
+            }
             LossCause::SyncFails => {
-                stage.expect_error(&mut holder, [Write(1, 0, "lost".into()), Sync(1)], Errno::IO).await
+                stage
+                    .expect_error(&mut holder, [Write(1, 0, "lost".into()), Sync(1)], Errno::IO)
+                    .await
             }
         }
 
@@ -232,7 +277,10 @@ async fn lost_unnoticed(stage: &Stage<'_>) {
         stage.end_sessions().await;
         holder.close_all().await;
         stage
-            .execute(&mut holder, [WriteFile("other".into(), "new".into()), Open(1, "file".into(), Access::UPDATE)])
+            .execute(
+                &mut holder,
+                [WriteFile("other".into(), "new".into()), Open(1, "file".into(), Access::UPDATE)],
+            )
             .await;
     }
 
@@ -242,9 +290,15 @@ async fn lost_unnoticed(stage: &Stage<'_>) {
 async fn lost_during_write(stage: &Stage<'_>) {
     let [mut old_holder, _] = open_twice(stage).await;
     let mut new_holder = old_holder.spawn();
-    stage.execute(&mut new_holder, [WriteFile("lock".into(), "".into()), Open(1, "lock".into(), Access::UPDATE)]).await;
+    stage
+        .execute(
+            &mut new_holder,
+            [WriteFile("lock".into(), "".into()), Open(1, "lock".into(), Access::UPDATE)],
+        )
+        .await;
 
-    // Vary the delay, so that the mount notices the end of its session before, during or after the write, which first asks for space.
+    // Vary the delay, so that the mount notices the end of its session before, during or after the
+    // write, which first asks for space.
     for delay_us in (0..40).map(|step| step * 250) {
         stage.execute(&mut old_holder, [Open(2, "file".into(), Access::UPDATE)]).await;
         stage.lock(&old_holder, 2, RECORD).await;
@@ -268,12 +322,15 @@ async fn lost_during_write(stage: &Stage<'_>) {
 async fn hands_over(stage: &Stage<'_>) {
     let [mut writer, mut reader] = open_twice(stage).await;
 
-    for (lock, text) in [(FLOCK, "new"), (RECORD, "NEW"), (FLOCK, "longer"), (RECORD, "much longer")] {
+    for (lock, text) in
+        [(FLOCK, "new"), (RECORD, "NEW"), (FLOCK, "longer"), (RECORD, "much longer")]
+    {
         stage.lock(&writer, 1, lock).await;
         stage.fail_to_lock(&reader, 1, &lock.shared(), Errno::AGAIN).await;
         stage.execute(&mut writer, [Write(1, 0, text.into())]).await;
 
-        // In one round, downgrade to a shared lock instead of unlocking. That also admits the reader.
+        // In one round, downgrade to a shared lock instead of unlocking. That also admits the
+        // reader.
         let handover = if text == "NEW" { lock.shared() } else { lock.unlock() };
         stage.lock(&writer, 1, &handover).await;
         stage.lock(&reader, 1, &lock.shared()).await;
@@ -347,7 +404,8 @@ async fn late_lock(stage: &Stage<'_>) {
     stage.fail_to_lock(&waiter, 1, &FLOCK.waiting(seconds(5)), Errno::INTR).await;
     stage.lock(&rival, 1, &FLOCK.unlock()).await;
 
-    // The cluster grants the lock, but the program times out before the reply arrives. The lock must become free again.
+    // The cluster grants the lock, but the program times out before the reply arrives. The lock
+    // must become free again.
     stage.lose_replies(AllMetadata).await;
     stage.fail_to_lock(&waiter, 1, &FLOCK.waiting(milliseconds(300)), Errno::INTR).await;
     stage.deliver_replies(AllMetadata).await;
@@ -364,7 +422,12 @@ async fn recovery_ends_locks(stage: &Stage<'_>) {
 
     stage.execute(&mut old_holder, [Close(1)]).await;
     stage.lock(&new_holder, 1, FLOCK).await;
-    stage.execute(&mut new_holder, [Write(1, 0, "new".into()), Sync(1), WriteFile("read".into(), "new".into())]).await;
+    stage
+        .execute(
+            &mut new_holder,
+            [Write(1, 0, "new".into()), Sync(1), WriteFile("read".into(), "new".into())],
+        )
+        .await;
     stage.execute(&mut reader, [Open(1, "read".into(), Access::READ)]).await;
     stage.expect_text(&mut reader, Read(1, 0..3), "new").await;
 
@@ -388,7 +451,8 @@ async fn unlinked_while_open(stage: &Stage<'_>) {
     let [mut holder, mut remote_program] = stage.start_programs().await;
     let files = [(1, "here"), (2, "there")];
     for (descriptor, name) in files {
-        let calls = [WriteFile(name.into(), "old".into()), Open(descriptor, name.into(), Access::UPDATE)];
+        let calls =
+            [WriteFile(name.into(), "old".into()), Open(descriptor, name.into(), Access::UPDATE)];
         stage.execute(&mut holder, calls).await;
     }
 
@@ -397,7 +461,8 @@ async fn unlinked_while_open(stage: &Stage<'_>) {
     stage.purge("shared/here").await;
     stage.purge("shared/there").await;
 
-    // Let the session expire just before the purge takes effect. The mount must hold the files again in its new session.
+    // Let the session expire just before the purge takes effect. The mount must hold the files
+    // again in its new session.
     stage.wait(seconds(25)).await;
     stage.inject(Pause, User(1)).await;
     stage.wait(seconds(45)).await;
@@ -405,7 +470,9 @@ async fn unlinked_while_open(stage: &Stage<'_>) {
     stage.wait(minutes(3)).await;
 
     for (descriptor, _) in files {
-        stage.execute(&mut holder, [Write(descriptor, 3, " and new".into()), Sync(descriptor)]).await;
+        stage
+            .execute(&mut holder, [Write(descriptor, 3, " and new".into()), Sync(descriptor)])
+            .await;
         holder.drop_pages(descriptor);
         stage.expect_text(&mut holder, Read(descriptor, 0..100), "old and new").await;
     }
@@ -420,7 +487,9 @@ async fn edited_while_open(stage: &Stage<'_>) {
     let mut newcomer = reader.spawn();
     stage.lock(&reader, 1, FLOCK).await;
 
-    for (change, text) in [(Write(1, 0, "new".into()), "new"), (WriteFile("file".into(), "anew".into()), "anew")] {
+    for (change, text) in
+        [(Write(1, 0, "new".into()), "new"), (WriteFile("file".into(), "anew".into()), "anew")]
+    {
         stage.execute(&mut editor, [change, Sync(1)]).await;
         stage.wait(seconds(2)).await;
 

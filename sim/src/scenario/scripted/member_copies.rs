@@ -7,18 +7,27 @@ use dfs_core::wire::metadata::ClusterSummary;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("old-copy-of-follower", 3, 3, old_follower)
-            .shows("A metadata node that lacks entries that it has acknowledged loses its vote, and joins again (68)."),
-        scripted("old-copy-of-leader", 3, 3, old_leader)
-            .shows("An older copy of the metadata leader follows the next leader, and nothing is lost (68)."),
-        scripted("old-copy-after-blackout", 3, 3, old_copy_after_blackout)
-            .shows("An older copy does not help to elect a node that lacks entries, if all nodes start together (68)."),
-        scripted("clone-of-follower", 3, 3, clone_of_follower)
-            .shows("A second process of a metadata node gets no vote, and the status names it (68)."),
-        scripted("clone-of-leader", 3, 3, clone_of_leader)
-            .shows("A second process of the metadata leader gets no vote, and the status names it (68)."),
-        scripted("clone-comes-first", 3, 3, clone_comes_first)
-            .shows("A metadata node that returns after a clone has taken its place gets no vote (68)."),
+        scripted("old-copy-of-follower", 3, 3, old_follower).shows(
+            "A metadata node that lacks entries that it has acknowledged loses its vote, and \
+             joins again (68).",
+        ),
+        scripted("old-copy-of-leader", 3, 3, old_leader).shows(
+            "An older copy of the metadata leader follows the next leader, and nothing is lost \
+             (68).",
+        ),
+        scripted("old-copy-after-blackout", 3, 3, old_copy_after_blackout).shows(
+            "An older copy does not help to elect a node that lacks entries, if all nodes start \
+             together (68).",
+        ),
+        scripted("clone-of-follower", 3, 3, clone_of_follower).shows(
+            "A second process of a metadata node gets no vote, and the status names it (68).",
+        ),
+        scripted("clone-of-leader", 3, 3, clone_of_leader).shows(
+            "A second process of the metadata leader gets no vote, and the status names it (68).",
+        ),
+        scripted("clone-comes-first", 3, 3, clone_comes_first).shows(
+            "A metadata node that returns after a clone has taken its place gets no vote (68).",
+        ),
     ]
 }
 
@@ -38,7 +47,8 @@ pub(super) fn has_problem(status: &ClusterSummary, kind: &str) -> bool {
 /// Waits until the status reports a duplicate metadata node, but no degraded one.
 async fn expect_second_process(stage: &Stage<'_>) {
     let is_reported = |status: &ClusterSummary| {
-        has_problem(status, "metadata_node_runs_twice") && !has_problem(status, "metadata_nodes_degraded")
+        has_problem(status, "metadata_node_runs_twice")
+            && !has_problem(status, "metadata_nodes_degraded")
     };
     stage.expect_status("a metadata node runs twice", is_reported).await;
 }

@@ -10,27 +10,33 @@ use dfs_core::wire::metadata::ClusterSummary;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("hung-leader-disk", 3, 3, hung_leader)
-            .shows("A metadata leader whose fsync does not return hands over, and the status names it (69)."),
+        scripted("hung-leader-disk", 3, 3, hung_leader).shows(
+            "A metadata leader whose fsync does not return hands over, and the status names it \
+             (69).",
+        ),
         scripted("hung-follower-disk", 3, 3, hung_follower)
             .shows("The status names a metadata node whose fsync does not return (69)."),
-        scripted("stuck-log-is-not-healthy", 3, 3, stuck_log)
-            .shows("The status is never healthy for long while the log of a metadata node stays behind (69)."),
+        scripted("stuck-log-is-not-healthy", 3, 3, stuck_log).shows(
+            "The status is never healthy for long while the log of a metadata node stays behind \
+             (69).",
+        ),
         scripted("slow-disks-keep-leader", 3, 3, slow_disks)
             .shows("A metadata leader whose fsync is slow stays the leader (69)."),
         scripted("rotten-snapshot-backups", 3, 3, rotten_backups)
             .snapshots_every(100)
             .shows("A damaged snapshot of the metadata is replaced, and backups continue (72)."),
-        scripted("rotten-snapshot-joins", 3, 3, rotten_joins)
-            .snapshots_every(100)
-            .shows("A damaged snapshot of the metadata is replaced, and a node with a new disk joins (67)."),
+        scripted("rotten-snapshot-joins", 3, 3, rotten_joins).snapshots_every(100).shows(
+            "A damaged snapshot of the metadata is replaced, and a node with a new disk joins \
+             (67).",
+        ),
     ]
 }
 
 /// Checks that the status keeps reporting a hung metadata disk, and that uploads still work.
 async fn expect_hung_disk(stage: &Stage<'_>) {
-    let is_reported =
-        |status: &ClusterSummary| has_problem(status, "metadata_disk_hangs") && status.metadata_responding == 2;
+    let is_reported = |status: &ClusterSummary| {
+        has_problem(status, "metadata_disk_hangs") && status.metadata_responding == 2
+    };
     stage.within(seconds(10)).expect_status("a metadata disk hangs", is_reported).await;
 
     stage.wait(seconds(30)).await;
@@ -73,7 +79,8 @@ async fn slow_disks(stage: &Stage<'_>) {
     let uploads = stage.upload_many("many", 20, 10).spawn();
 
     let keeps_leader = |status: &ClusterSummary| {
-        leader == NodeName::metadata(status.leader.node).into() && status.metadata_troubled.is_empty()
+        leader == NodeName::metadata(status.leader.node).into()
+            && status.metadata_troubled.is_empty()
     };
     stage.expect_status_for(seconds(15), "the leader stays", keeps_leader).await;
     uploads.await;
@@ -85,7 +92,11 @@ async fn rotten_backups(stage: &Stage<'_>) {
 
     stage.change_settings(&[(BackupIntervalMs, 2_000)]).await;
     stage.wait(seconds(10)).await;
-    stage.expect_status("there is a new backup", |status| status.backup_age_ms.is_some_and(|age| age < 3_000)).await;
+    stage
+        .expect_status("there is a new backup", |status| {
+            status.backup_age_ms.is_some_and(|age| age < 3_000)
+        })
+        .await;
 }
 
 async fn rotten_joins(stage: &Stage<'_>) {

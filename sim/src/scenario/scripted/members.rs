@@ -1,28 +1,42 @@
 //! Scenarios about metadata nodes that lose their disks, move, or have slow disks.
 
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
-use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk, NewAddress, OlderDisk, PowerCut, SlowSync};
+use crate::cluster::fault::FaultKind::{
+    Crash, EmptyDisk, FullDisk, NewAddress, OlderDisk, PowerCut, SlowSync,
+};
 use crate::scenario::stage::Nodes::{AllMetadata, Leader, Metadata};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("metadata-disks-replaced", 3, 3, disks_replaced)
-            .shows("All disks of the metadata nodes are replaced one after the other, and nothing is lost (67)."),
-        scripted("empty-disk-votes-not", 3, 3, empty_disk_votes_not)
-            .shows("A metadata node with an empty disk does not help to elect a node that lacks entries (68)."),
+        scripted("metadata-disks-replaced", 3, 3, disks_replaced).shows(
+            "All disks of the metadata nodes are replaced one after the other, and nothing is \
+             lost (67).",
+        ),
+        scripted("empty-disk-votes-not", 3, 3, empty_disk_votes_not).shows(
+            "A metadata node with an empty disk does not help to elect a node that lacks entries \
+             (68).",
+        ),
         scripted("members-agree", 3, 3, members_agree)
             .shows("Metadata nodes agree after one lost its disk while another was down (68)."),
-        scripted("old-disk-returns", 3, 3, old_disk_returns)
-            .shows("The old disk of a metadata node returns after its replacement, and does no harm (68)."),
-        scripted("metadata-recovered", 3, 3, recovered).shows(
-            "The cluster is recovered from one metadata disk, and the old majority that returns does no harm (72).",
+        scripted("old-disk-returns", 3, 3, old_disk_returns).shows(
+            "The old disk of a metadata node returns after its replacement, and does no harm (68).",
         ),
-        scripted("metadata-moves", 3, 3, metadata_moves)
-            .shows("Metadata nodes that return at other addresses are found by the others and by clients (71)."),
-        scripted("metadata-disks-full", 3, 3, disks_full)
-            .shows("While the metadata disks are nearly full, new files are refused; reads and deletes work (55)."),
-        scripted("slow-elections", 3, 3, slow_elections)
-            .shows("Metadata nodes whose disks take up to a second for each operation elect a leader (69)."),
+        scripted("metadata-recovered", 3, 3, recovered).shows(
+            "The cluster is recovered from one metadata disk, and the old majority that returns \
+             does no harm (72).",
+        ),
+        scripted("metadata-moves", 3, 3, metadata_moves).shows(
+            "Metadata nodes that return at other addresses are found by the others and by clients \
+             (71).",
+        ),
+        scripted("metadata-disks-full", 3, 3, disks_full).shows(
+            "While the metadata disks are nearly full, new files are refused; reads and deletes \
+             work (55).",
+        ),
+        scripted("slow-elections", 3, 3, slow_elections).shows(
+            "Metadata nodes whose disks take up to a second for each operation elect a leader \
+             (69).",
+        ),
     ]
 }
 
@@ -148,7 +162,8 @@ async fn metadata_moves(stage: &Stage<'_>) {
         stage.recover(Metadata(node)).await;
         stage.until_whole().await;
 
-        // Force an election, because clients learn new member addresses when they search for a leader.
+        // Force an election, because clients learn new member addresses when they search for a
+        // leader.
         let old_leader = stage.inject(Crash, Leader).await;
         stage.upload(&format!("moved/{node}"), kib(100)).await;
         stage.recover(old_leader).await;

@@ -6,36 +6,54 @@ use crate::scenario::stage::Nodes::{AllMetadata, Follower, Leader, Metadata};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("files", 3, 3, files).shows("Files can be read within two seconds after the leader loses power."),
+        scripted("files", 3, 3, files)
+            .shows("Files can be read within two seconds after the leader loses power."),
         scripted("state-directory-at-level-1", 3, 3, state_directory)
-            .shows("A follower keeps a snapshot even if no new format level has synced its directory (33, 54).")
+            .shows(
+                "A follower keeps a snapshot even if no new format level has synced its directory \
+                 (33, 54).",
+            )
             .at_first_level()
             .snapshots_every(200),
         scripted("state-directory", 3, 3, state_directory)
-            .shows("A follower that has received a snapshot keeps it through its first power cut (33, 54).")
+            .shows(
+                "A follower that has received a snapshot keeps it through its first power cut \
+                 (33, 54).",
+            )
             .snapshots_every(200),
         scripted("leader-found", 3, 3, leader_found)
-            .shows("Clients that know only some metadata nodes, dead ones among them, find the leader (29).")
+            .shows(
+                "Clients that know only some metadata nodes, dead ones among them, find the \
+                 leader (29).",
+            )
             .users_who_know(&[&[1], &[2], &[3], &[1, 2], &[2, 3], &[1, 3]]),
         scripted("leader-killed", 3, 3, leader_killed)
             .shows("Reads and writes continue within two seconds after the leader is killed (30)."),
         scripted("leader-hangs", 3, 3, leader_hangs)
             .shows("A leader that hangs is replaced, and becomes a follower when it resumes (30)."),
-        scripted("leader-cut-off", 3, 3, leader_cut_off).shows("A partitioned leader serves no stale reads (30, 31)."),
-        scripted("leader-unreachable", 3, 3, leader_unreachable)
-            .shows("A client that cannot reach the leader works through another metadata node, until it can (29)."),
-        scripted("slow-syncs", 3, 3, slow_syncs).shows(
-            "With fsyncs of up to a second on all metadata nodes, work succeeds, and no request is written twice (69).",
+        scripted("leader-cut-off", 3, 3, leader_cut_off)
+            .shows("A partitioned leader serves no stale reads (30, 31)."),
+        scripted("leader-unreachable", 3, 3, leader_unreachable).shows(
+            "A client that cannot reach the leader works through another metadata node, until it \
+             can (29).",
         ),
-        scripted("metadata-killed", 3, 3, metadata_killed)
-            .shows("All metadata nodes are killed at once: after their restart nothing is lost (33)."),
+        scripted("slow-syncs", 3, 3, slow_syncs).shows(
+            "With fsyncs of up to a second on all metadata nodes, work succeeds, and no request \
+             is written twice (69).",
+        ),
+        scripted("metadata-killed", 3, 3, metadata_killed).shows(
+            "All metadata nodes are killed at once: after their restart nothing is lost (33).",
+        ),
         scripted("follower-behind", 3, 3, follower_behind)
             .shows("A follower that was down catches up from the log (32)."),
         scripted("follower-far-behind", 3, 3, follower_far_behind)
             .shows("A follower that is behind the start of the log catches up by a snapshot (32).")
             .snapshots_every(200),
         scripted("snapshots-under-load", 3, 3, snapshots_under_load)
-            .shows("Logs are compacted under load, even if a leader dies while it sends a snapshot (32).")
+            .shows(
+                "Logs are compacted under load, even if a leader dies while it sends a snapshot \
+                 (32).",
+            )
             .snapshots_every(FREQUENT_SNAPSHOT_ENTRIES),
         scripted("one-metadata-node", 1, 3, one_metadata_node)
             .shows("A single metadata node works, and keeps everything through restarts (35)."),
@@ -147,7 +165,8 @@ async fn leader_unreachable(stage: &Stage<'_>) {
 
     stage.deliver_replies(leader).await;
 
-    // Read several times: a request starts a connection in the background, but only if no earlier attempt is still running.
+    // Read several times: a request starts a connection in the background, but only if no earlier
+    // attempt is still running.
     for _ in 0..4 {
         stage.wait(seconds(2)).await;
         stage.read("c").await;
@@ -227,7 +246,8 @@ const FREQUENT_SNAPSHOT_ENTRIES: u64 = 150;
 
 /// Maximum log length in `snapshots_under_load`, which writes about 4,000 entries.
 ///
-/// A snapshot is due when the log is as large as the last snapshot. Stored replies and the trash make each snapshot almost three times as large as the one before.
+/// A snapshot is due when the log is as large as the last snapshot. Stored replies and the trash
+/// make each snapshot almost three times as large as the one before.
 const LOG_ENTRIES_MAX: usize = 3_000;
 
 async fn snapshots_under_load(stage: &Stage<'_>) {
@@ -235,8 +255,11 @@ async fn snapshots_under_load(stage: &Stage<'_>) {
     stage.upload_many("many", 100, 0).await;
     stage.expect_logs_within(LOG_ENTRIES_MAX).await;
 
-    // Kill the leader when a follower has received `bytes_received` of a snapshot. `churn_count` makes the snapshot large enough for that.
-    for (name, churn_count, bytes_received) in [("e", 280, kib(8)), ("f", 400, kib(14)), ("g", 1000, kib(20))] {
+    // Kill the leader when a follower has received `bytes_received` of a snapshot. `churn_count`
+    // makes the snapshot large enough for that.
+    for (name, churn_count, bytes_received) in
+        [("e", 280, kib(8)), ("f", 400, kib(14)), ("g", 1000, kib(20))]
+    {
         let follower = stage.inject(PowerCut, Follower).await;
         stage.churn(name, churn_count).await;
         stage.cut_log(follower).await;

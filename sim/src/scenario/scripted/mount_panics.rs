@@ -29,8 +29,13 @@ pub const MOUNT_TASKS: &[TaskName] = &[
 ];
 
 /// The tasks whose first panic fails the mount. Each has its own scenario.
-const FATAL_TASKS: &[TaskName] =
-    &[TaskName::FileStore, TaskName::StreamUpload, TaskName::Spill, TaskName::FileRelease, TaskName::FinalStore];
+const FATAL_TASKS: &[TaskName] = &[
+    TaskName::FileStore,
+    TaskName::StreamUpload,
+    TaskName::Spill,
+    TaskName::FileRelease,
+    TaskName::FinalStore,
+];
 
 const FLOCK: &LockCall = &LockCall::FLOCK;
 /// The descriptor of the file `locked`, which the panic must not harm.
@@ -42,18 +47,23 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("mount-loops-panic", 1, 3, loops_panic)
             .shows("A mount restarts each of its loops, keeps its locks, and stores its bytes."),
-        scripted("mount-jobs-panic", 1, 3, jobs_panic)
-            .shows("A restarted loop resumes the store and the unlock that its panic has interrupted."),
+        scripted("mount-jobs-panic", 1, 3, jobs_panic).shows(
+            "A restarted loop resumes the store and the unlock that its panic has interrupted.",
+        ),
         scripted("mount-renewal-keeps-panicking", 1, 3, renewal_keeps_panicking)
             .shows("A mount that cannot renew its session stores its bytes and fails."),
         scripted("mount-store-panics", 1, 3, store_panics)
             .shows("A mount fails if a store panics during its commit, and does not append twice."),
         scripted("mount-upload-panics", 1, 3, upload_panics)
             .shows("A mount fails if a running upload panics, and stores its other files."),
-        scripted("mount-spill-panics", 1, 3, spill_panics)
-            .shows("A mount fails if the worker for temporary files panics, and stores the bytes in its memory."),
-        scripted("mount-release-panics", 1, 3, release_panics)
-            .shows("A mount fails if it cannot release a closed file, so that the file does not stay locked."),
+        scripted("mount-spill-panics", 1, 3, spill_panics).shows(
+            "A mount fails if the worker for temporary files panics, and stores the bytes in its \
+             memory.",
+        ),
+        scripted("mount-release-panics", 1, 3, release_panics).shows(
+            "A mount fails if it cannot release a closed file, so that the file does not stay \
+             locked.",
+        ),
         scripted("mount-stop-panics", 1, 3, stop_panics)
             .shows("A mount that panics while it stops reports that, and still stores its bytes."),
         scripted("mount-fails-with-draft", 1, 3, fails_with_draft)
@@ -63,23 +73,36 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 /// Starts a writer in one mount and an observer in the other.
 ///
-/// The writer holds a lock on `locked`, has written `new` to it without syncing, and has `victim` open.
+/// The writer holds a lock on `locked`, has written `new` to it without syncing, and has `victim`
+/// open.
 async fn start_with_unstored_bytes<'s>(stage: &Stage<'s>) -> [Program<'s>; 2] {
     let [mut writer, mut observer] = stage.start_programs().await;
-    stage.execute(&mut writer, ["locked", "victim"].map(|name| WriteFile(name.into(), "old".into()))).await;
+    stage
+        .execute(&mut writer, ["locked", "victim"].map(|name| WriteFile(name.into(), "old".into())))
+        .await;
     for program in [&mut writer, &mut observer] {
         stage.execute(program, [Open(LOCKED, "locked".into(), Access::UPDATE)]).await;
     }
 
     stage.lock(&writer, LOCKED, FLOCK).await;
-    stage.execute(&mut writer, [Open(VICTIM, "victim".into(), Access::APPEND), Write(LOCKED, 0, "new".into())]).await;
+    stage
+        .execute(
+            &mut writer,
+            [Open(VICTIM, "victim".into(), Access::APPEND), Write(LOCKED, 0, "new".into())],
+        )
+        .await;
     [writer, observer]
 }
 
 /// Checks that the writer's mount stops because `task` panicked.
 ///
 /// The mount must store and unlock the locked file, and refuse further changes.
-async fn expect_failure<'s>(stage: &Stage<'s>, writer: &mut Program<'s>, observer: &mut Program<'s>, task: TaskName) {
+async fn expect_failure<'s>(
+    stage: &Stage<'s>,
+    writer: &mut Program<'s>,
+    observer: &mut Program<'s>,
+    task: TaskName,
+) {
     stage.stop_failed_mount(writer, task).await;
     stage.lock(observer, LOCKED, FLOCK).await;
     stage.expect_text(observer, ReadFile("locked".into()), "new").await;
@@ -140,7 +163,8 @@ async fn store_panics(stage: &Stage<'_>) {
     let bystander = writer.spawn();
     stage.execute(&mut writer, [Write(VICTIM, 0, "er".into())]).await;
 
-    // Stall the upload until the leader's replies are dropped. The commit then succeeds without the mount knowing, and the task panics while it waits.
+    // Stall the upload until the leader's replies are dropped. The commit then succeeds without the
+    // mount knowing, and the task panics while it waits.
     stage.lose_replies(AllStorage).await;
     let panic_after_commit = async {
         stage.wait(milliseconds(100)).await;
@@ -172,11 +196,14 @@ async fn upload_panics(stage: &Stage<'_>) {
 
 async fn spill_panics(stage: &Stage<'_>) {
     let [mut writer, mut observer] = start_with_unstored_bytes(stage).await;
-    stage.execute(&mut writer, [Close(VICTIM), Open(VICTIM, "victim".into(), Access::UPDATE)]).await;
+    stage
+        .execute(&mut writer, [Close(VICTIM), Open(VICTIM, "victim".into(), Access::UPDATE)])
+        .await;
     stage.panic_in_mount(&writer, TaskName::Spill).await;
 
     // Leave gaps, so that the bytes fill the memory instead of starting an upload.
-    let writes = (0..32).map(|index| Write(VICTIM, mib(2 * index), vec![1; mib(1) as usize].into()));
+    let writes =
+        (0..32).map(|index| Write(VICTIM, mib(2 * index), vec![1; mib(1) as usize].into()));
     stage.expect_error(&mut writer, writes, Errno::IO).await;
 
     expect_failure(stage, &mut writer, &mut observer, TaskName::Spill).await;
@@ -203,7 +230,8 @@ async fn stop_panics(stage: &Stage<'_>) {
 async fn fails_with_draft(stage: &Stage<'_>) {
     let [mut writer, _] = stage.start_programs().await;
     let bucket = stage.keep_versions_of_programs().await;
-    let calls = [Idle, Open(VICTIM, "draft".into(), Access::REWRITE), Write(VICTIM, 0, "half".into())];
+    let calls =
+        [Idle, Open(VICTIM, "draft".into(), Access::REWRITE), Write(VICTIM, 0, "half".into())];
     stage.execute(&mut writer, calls).await;
 
     stage.panic_in_mount(&writer, TaskName::FinalStore).await;

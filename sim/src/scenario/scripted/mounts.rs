@@ -5,8 +5,8 @@ use crate::cluster::fault::FaultKind::Crash;
 use crate::scenario::stage::Nodes::{Leader, Storage};
 use crate::workload::mount::Access;
 use crate::workload::mount::Call::{
-    AppendFile, ChangeDirectory, Close, Identify, Link, List, MakeDirectory, Open, Read, ReadFile, Rename, Sync,
-    Truncate, Unlink, Write, WriteFile,
+    AppendFile, ChangeDirectory, Close, Identify, Link, List, MakeDirectory, Open, Read, ReadFile,
+    Rename, Sync, Truncate, Unlink, Write, WriteFile,
 };
 use crate::workload::mount::Interface::{Client, MountA, MountB};
 use dfs_core::wire::metadata::Quota;
@@ -14,25 +14,35 @@ use dfs_mount::Errno;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("two-mounts", 1, 3, two_mounts)
-            .shows("Two mounts and the plain client see one file system, with close-to-open consistency."),
-        scripted("snapshots-of-mounts", 1, 3, with_snapshots)
-            .shows("A snapshot never changes, through any interface, and a restore brings its contents back."),
-        scripted("two-mounts-one-file", 1, 3, one_file)
-            .shows("Two mounts that change one open file in turns get the results of one local disk."),
-        scripted("mount-in-versioned-bucket", 1, 3, in_versioned_bucket)
-            .shows("A file that a program writes in a bucket with versioning becomes one whole version, or none."),
-        scripted("mounts-outlive-nodes", 3, 4, outlive_nodes)
-            .shows("Programs in mounts do not notice the death of the leader or of a storage node."),
+        scripted("two-mounts", 1, 3, two_mounts).shows(
+            "Two mounts and the plain client see one file system, with close-to-open consistency.",
+        ),
+        scripted("snapshots-of-mounts", 1, 3, with_snapshots).shows(
+            "A snapshot never changes, through any interface, and a restore brings its contents \
+             back.",
+        ),
+        scripted("two-mounts-one-file", 1, 3, one_file).shows(
+            "Two mounts that change one open file in turns get the results of one local disk.",
+        ),
+        scripted("mount-in-versioned-bucket", 1, 3, in_versioned_bucket).shows(
+            "A file that a program writes in a bucket with versioning becomes one whole version, \
+             or none.",
+        ),
+        scripted("mounts-outlive-nodes", 3, 4, outlive_nodes).shows(
+            "Programs in mounts do not notice the death of the leader or of a storage node.",
+        ),
         scripted("directory-swapped", 1, 3, directory_swapped)
             .shows("A program stays in its working directory when another machine renames it."),
         scripted("open-log-replaced", 1, 3, log_replaced)
             .shows("An append goes to the file that was opened, whatever has its name by then."),
         scripted("listed-file-replaced", 1, 3, listed_file_replaced).shows(
-            "A rename and an open find the file that has a name, although a listing has just shown another one.",
+            "A rename and an open find the file that has a name, although a listing has just \
+             shown another one.",
         ),
-        scripted("hard-links", 1, 3, hard_links)
-            .shows("All names of a file show the same inode and the same bytes, until an upload replaces one of them."),
+        scripted("hard-links", 1, 3, hard_links).shows(
+            "All names of a file show the same inode and the same bytes, until an upload replaces \
+             one of them.",
+        ),
     ]
 }
 
@@ -61,9 +71,12 @@ async fn in_versioned_bucket(stage: &Stage<'_>) {
     stage.execute(&mut writer, [WriteFile("file".into(), "old".into())]).await;
     stage.expect_error(&mut writer, [Open(1, "file".into(), Access::UPDATE)], Errno::PERM).await;
 
-    // Write at offset 0 again. That ends the streaming upload, and forces the mount to stage the draft.
+    // Write at offset 0 again. That ends the streaming upload, and forces the mount to stage the
+    // draft.
     let large_write = Write(1, 0, vec![1; mib(5) as usize].into());
-    stage.execute(&mut writer, [rewrite(), large_write, Write(1, 0, "new".into()), Truncate(1, 3)]).await;
+    stage
+        .execute(&mut writer, [rewrite(), large_write, Write(1, 0, "new".into()), Truncate(1, 3)])
+        .await;
     stage.change_mode(&writer, 1, 0o666).await;
     stage.expect_text(&mut observer, read(), "old").await;
 
@@ -79,8 +92,12 @@ async fn in_versioned_bucket(stage: &Stage<'_>) {
     stage.expect_mode(&observer, "file", 0o640).await;
 
     // Neither an unlinked draft nor a draft that exceeds the quota may become a version.
-    let write_and_unlink =
-        [Open(1, "gone".into(), Access::REWRITE), Write(1, 0, "never".into()), Unlink("gone".into()), Close(1)];
+    let write_and_unlink = [
+        Open(1, "gone".into(), Access::REWRITE),
+        Write(1, 0, "never".into()),
+        Unlink("gone".into()),
+        Close(1),
+    ];
     stage.execute(&mut writer, write_and_unlink).await;
 
     stage.limit_programs(Quota { bytes: Some(20), files: None }).await;
@@ -118,10 +135,19 @@ async fn directory_swapped(stage: &Stage<'_>) {
     ];
     stage.call(&mut tree, MountA, setup).await;
 
-    let swap = [Rename("/d-current".into(), "/d-trash".into()), Rename("/d-new".into(), "/d-current".into())];
+    let swap = [
+        Rename("/d-current".into(), "/d-trash".into()),
+        Rename("/d-new".into(), "/d-current".into()),
+    ];
     stage.call(&mut tree, MountB, swap).await;
 
-    stage.call(&mut tree, MountA, [List(".".into()), Unlink("precious".into()), Unlink("old".into())]).await;
+    stage
+        .call(
+            &mut tree,
+            MountA,
+            [List(".".into()), Unlink("precious".into()), Unlink("old".into())],
+        )
+        .await;
     stage.unmount(tree).await;
 }
 
@@ -134,7 +160,8 @@ async fn log_replaced(stage: &Stage<'_>) {
     ];
     stage.call(&mut tree, MountA, setup).await;
 
-    let replacement = [WriteFile("/secret".into(), "secret".into()), Rename("/secret".into(), "/log".into())];
+    let replacement =
+        [WriteFile("/secret".into(), "secret".into()), Rename("/secret".into(), "/log".into())];
     stage.call(&mut tree, MountB, replacement).await;
 
     stage.call(&mut tree, MountA, [Write(1, 0, "second".into()), Close(1), Read(2, 0..100)]).await;
@@ -143,13 +170,17 @@ async fn log_replaced(stage: &Stage<'_>) {
 
 async fn listed_file_replaced(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
-    stage.call(&mut tree, Client, ["/old", "/new"].map(|path| WriteFile(path.into(), path.into()))).await;
+    stage
+        .call(&mut tree, Client, ["/old", "/new"].map(|path| WriteFile(path.into(), path.into())))
+        .await;
     stage.call(&mut tree, MountA, [List("/".into())]).await;
 
     stage.call(&mut tree, MountB, [Rename("/new".into(), "/old".into())]).await;
 
     let same_rename = Rename("/new".into(), "/old".into());
-    stage.call(&mut tree, MountA, [same_rename, ReadFile("/old".into()), ReadFile("/new".into())]).await;
+    stage
+        .call(&mut tree, MountA, [same_rename, ReadFile("/old".into()), ReadFile("/new".into())])
+        .await;
     stage.unmount(tree).await;
 }
 
@@ -158,13 +189,32 @@ async fn hard_links(stage: &Stage<'_>) {
     let link = |to: &str| Link("/first".into(), to.into());
 
     // Ask for the new file's inode number and link it while it is still open.
-    let create = [Open(1, "/first".into(), Access::REWRITE), Identify("/first".into()), link("/second")];
+    let create =
+        [Open(1, "/first".into(), Access::REWRITE), Identify("/first".into()), link("/second")];
     stage.call(&mut tree, MountA, create).await;
 
-    stage.call(&mut tree, MountB, [link("/third"), link("/second"), Rename("/second".into(), "/third".into())]).await;
-    stage.call(&mut tree, Client, [link("/fourth"), WriteFile("/first".into(), "another file".into())]).await;
+    stage
+        .call(
+            &mut tree,
+            MountB,
+            [link("/third"), link("/second"), Rename("/second".into(), "/third".into())],
+        )
+        .await;
+    stage
+        .call(
+            &mut tree,
+            Client,
+            [link("/fourth"), WriteFile("/first".into(), "another file".into())],
+        )
+        .await;
 
     stage.call(&mut tree, MountA, [Write(1, 0, "written".into()), Close(1)]).await;
-    stage.call(&mut tree, MountB, [Unlink("/second".into()), AppendFile("/third".into(), "appended".into())]).await;
+    stage
+        .call(
+            &mut tree,
+            MountB,
+            [Unlink("/second".into()), AppendFile("/third".into(), "appended".into())],
+        )
+        .await;
     stage.unmount(tree).await;
 }

@@ -6,25 +6,30 @@ use crate::scenario::stage::Nodes::{Holder, Leader, Storage};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("listing", 3, 3, listing)
-            .shows("A listing is sorted, and has the committed files below its prefix and no others (4)."),
+        scripted("listing", 3, 3, listing).shows(
+            "A listing is sorted, and has the committed files below its prefix and no others (4).",
+        ),
         scripted("name-taken", 3, 3, name_taken)
             .shows("A second upload under an existing name is refused and changes nothing (6)."),
         scripted("deletion", 3, 3, deletion)
             .shows("A file that is deleted, by its name or its id, is gone at once (10)."),
-        scripted("after-an-idle-while", 1, 3, after_an_idle_while)
-            .shows("After an idle time, a new request is not mistaken for a repeated one (10, 11)."),
+        scripted("after-an-idle-while", 1, 3, after_an_idle_while).shows(
+            "After an idle time, a new request is not mistaken for a repeated one (10, 11).",
+        ),
         scripted("deleted-while-read", 3, 6, deleted_while_read).shows(
-            "A deleted file is read to its end, even if all nodes that held it fail one after the other (10, 86).",
+            "A deleted file is read to its end, even if all nodes that held it fail one after the \
+             other (10, 86).",
         ),
         scripted("overwritten", 3, 3, overwritten)
             .shows("A reader that began before an overwrite gets all of the old content (6)."),
-        scripted("overtaken", 3, 3, overtaken)
-            .shows("An overwrite that must replace a certain version fails if there is another one (6)."),
+        scripted("overtaken", 3, 3, overtaken).shows(
+            "An overwrite that must replace a certain version fails if there is another one (6).",
+        ),
         scripted("overwritten-in-trouble", 3, 4, overwritten_in_trouble)
             .shows("An overwrite takes effect once or not at all, even while nodes fail (6, 20)."),
         scripted("edited", 3, 3, edited).shows(
-            "Appends, edits, merges, copies and links take effect once, and earlier revisions keep their bytes.",
+            "Appends, edits, merges, copies and links take effect once, and earlier revisions \
+             keep their bytes.",
         ),
         scripted("moved", 3, 3, moved)
             .shows("A move renames a file, or a directory with all files below it, at once (11)."),
@@ -230,7 +235,8 @@ async fn move_replies_lost(stage: &Stage<'_>) {
     for (from, to, directory, new_directory, delay_ms) in
         [("x0", "x1", "d", "d1", 0), ("x1", "x2", "d1", "d2", 15), ("x2", "x3", "d2", "d3", 45)]
     {
-        let renames = [stage.rename(from, to).spawn(), stage.rename(directory, new_directory).spawn()];
+        let renames =
+            [stage.rename(from, to).spawn(), stage.rename(directory, new_directory).spawn()];
         stage.wait(milliseconds(delay_ms)).await;
         stage.lose_replies(leader).await;
         stage.wait(milliseconds(900)).await;

@@ -25,27 +25,35 @@ const OCCASIONAL_TASKS: [TaskName; 10] = [
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("panics-in-the-leader", 3, 4, async |stage| panic_in_each_task(stage, Role::Metadata, Leader).await)
-            .with_root()
-            .shows(
-                "After a panic in any task of the leader, its actor restarts or the node exits with the reason (66).",
-            ),
+        scripted("panics-in-the-leader", 3, 4, async |stage| {
+            panic_in_each_task(stage, Role::Metadata, Leader).await
+        })
+        .with_root()
+        .shows(
+            "After a panic in any task of the leader, its actor restarts or the node exits with \
+             the reason (66).",
+        ),
         scripted("panics-in-a-storage-node", 1, 4, async |stage| {
             panic_in_each_task(stage, Role::Storage, Storage(1)).await
         })
         .with_root()
         .shows("The same holds for a storage node (66)."),
-        scripted("panics-in-repair", 1, 5, panics_in_repair)
-            .shows("Lost replicas are replaced although the tasks that plan and make them panic (66)."),
-        scripted("panics-in-a-partition", 1, 3, panics_in_a_partition)
-            .shows("Pending replicas are made although the tasks that wait for their target panic (66)."),
+        scripted("panics-in-repair", 1, 5, panics_in_repair).shows(
+            "Lost replicas are replaced although the tasks that plan and make them panic (66).",
+        ),
+        scripted("panics-in-a-partition", 1, 3, panics_in_a_partition).shows(
+            "Pending replicas are made although the tasks that wait for their target panic (66).",
+        ),
         scripted("panics-in-backups", 1, 3, panics_in_backups)
             .shows("Backups of the metadata continue after a panic (66)."),
-        scripted("panic-in-coding", 1, 6, panic_in_coding).shows("Erasure coding continues after a panic (66)."),
+        scripted("panic-in-coding", 1, 6, panic_in_coding)
+            .shows("Erasure coding continues after a panic (66)."),
         scripted("panic-in-a-drain", 1, 4, panic_in_a_drain)
             .shows("A disk that keeps failing is drained although the first attempt panics (66)."),
-        scripted("panic-while-joining", 3, 3, panic_while_joining)
-            .shows("A metadata node with a new disk joins although a task panics before it knows its cluster (66)."),
+        scripted("panic-while-joining", 3, 3, panic_while_joining).shows(
+            "A metadata node with a new disk joins although a task panics before it knows its \
+             cluster (66).",
+        ),
         scripted("panic-while-writing", 1, 3, panic_while_writing)
             .large_chunks()
             .shows("An upload completes although the thread that writes a replica panics (66)."),
@@ -63,7 +71,8 @@ async fn panic_in_each_task(stage: &Stage<'_>, role: Role, nodes: Nodes) {
     stage.until_renewed().await;
     stage.upload("first", kib(300)).await;
 
-    // Inject the fatal panics first, so that the final repair runs on restarted actors instead of a new process.
+    // Inject the fatal panics first, so that the final repair runs on restarted actors instead of a
+    // new process.
     let tasks = tasks_of(role).into_iter().filter(|task| !OCCASIONAL_TASKS.contains(task));
     let (fatal_tasks, restartable_tasks): (Vec<_>, Vec<_>) =
         tasks.partition(|task| reaction_to(*task) == Reaction::Exits);
@@ -122,7 +131,8 @@ async fn panics_in_a_partition(stage: &Stage<'_>) {
 async fn panics_in_backups(stage: &Stage<'_>) {
     stage.change_settings(&[(SettingKey::BackupIntervalMs, 30_000)]).await;
 
-    // A node checks a backup only after fetching it, so each panic proves that backups continued after the previous one.
+    // A node checks a backup only after fetching it, so each panic proves that backups continued
+    // after the previous one.
     for task in [BackupFetch, BackupCheck, BackupFetch] {
         let node = stage.inject_panic(task, Storage(1)).await;
         stage.overwrite("file", kib(20)).await;

@@ -11,20 +11,32 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("every-door", 3, 3, every_interface)
             .shows(
-                "Gateways, a mount and a client agree on each key, even if gateways or the leader crash (151, 153).",
+                "Gateways, a mount and a client agree on each key, even if gateways or the leader \
+                 crash (151, 153).",
             )
             .with_gateways(),
         scripted("matrix", 1, 3, async |stage| stage.run_matrix(3).await)
-            .shows("The client, a mount and S3 agree on bytes, owners, modes, metadata, usage and the trash, in each kind of place.")
+            .shows(
+                "The client, a mount and S3 agree on bytes, owners, modes, metadata, usage and \
+                 the trash, in each kind of place.",
+            )
             .with_gateways(),
         scripted("late-change", 1, 3, late_change)
-            .shows("A delayed request that its client abandoned does not undo that client's later writes (157).")
+            .shows(
+                "A delayed request that its client abandoned does not undo that client's later \
+                 writes (157).",
+            )
             .with_gateways(),
         scripted("parts-are-freed", 1, 3, parts_are_freed)
-            .shows("A part is freed when it is replaced, or when its upload is completed or aborted.")
+            .shows(
+                "A part is freed when it is replaced, or when its upload is completed or aborted.",
+            )
             .with_gateways(),
         scripted("locked-versions", 1, 3, locked_versions)
-            .shows("Neither a stolen key, an administrator, a wrong clock nor a recovery destroys a locked version (154).")
+            .shows(
+                "Neither a stolen key, an administrator, a wrong clock nor a recovery destroys a \
+                 locked version (154).",
+            )
             .with_gateways(),
         scripted("versions-expire", 1, 3, versions_expire)
             .shows("A lifecycle rule deletes the versions that it names, except the locked ones.")

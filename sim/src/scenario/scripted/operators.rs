@@ -1,4 +1,5 @@
-//! Scenarios about storage nodes that an operator drains, removes, or takes offline for maintenance.
+//! Scenarios about storage nodes that an operator drains, removes, or takes offline for
+//! maintenance.
 
 use super::space::{SOON, minutes};
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
@@ -9,18 +10,25 @@ use dfs_core::wire::metadata::NodeMode::{Active, Draining, Removed};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("drained", 3, 4, drained)
-            .shows("A drain survives an election, and no file lacks a replica when the node is gone (88)."),
-        scripted("dead-node-removed", 3, 4, dead_node_removed)
-            .shows("After a dead node is removed, the cluster no longer waits for it to free space (89)."),
-        scripted("removal-undone", 3, 6, removal_undone)
-            .shows("Removed nodes keep their replicas, which count again when the removal is undone (89)."),
-        scripted("maintenance", 3, 4, maintenance)
-            .shows("The replicas of a node in maintenance are replaced only after the maintenance expires (90)."),
-        scripted("maintenance-and-failure", 3, 5, maintenance_and_failure)
-            .shows("Maintenance does not delay the repair of chunks that have lost their majority (90)."),
-        scripted("drain-and-maintenance", 3, 5, drain_and_maintenance)
-            .shows("A drain does not end while a chunk of the node lacks a replica elsewhere (88)."),
+        scripted("drained", 3, 4, drained).shows(
+            "A drain survives an election, and no file lacks a replica when the node is gone (88).",
+        ),
+        scripted("dead-node-removed", 3, 4, dead_node_removed).shows(
+            "After a dead node is removed, the cluster no longer waits for it to free space (89).",
+        ),
+        scripted("removal-undone", 3, 6, removal_undone).shows(
+            "Removed nodes keep their replicas, which count again when the removal is undone (89).",
+        ),
+        scripted("maintenance", 3, 4, maintenance).shows(
+            "The replicas of a node in maintenance are replaced only after the maintenance \
+             expires (90).",
+        ),
+        scripted("maintenance-and-failure", 3, 5, maintenance_and_failure).shows(
+            "Maintenance does not delay the repair of chunks that have lost their majority (90).",
+        ),
+        scripted("drain-and-maintenance", 3, 5, drain_and_maintenance).shows(
+            "A drain does not end while a chunk of the node lacks a replica elsewhere (88).",
+        ),
         scripted("unreachable", 3, 4, unreachable)
             .shows("A storage node that others cannot reach is reported, and chosen last (92)."),
     ]
@@ -55,10 +63,18 @@ async fn dead_node_removed(stage: &Stage<'_>) {
     let node = stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.delete("a").await;
     stage.wait(minutes(20)).await;
-    stage.expect_status("the list waits for the dead node", |status| status.pending_deletion_bytes > 0).await;
+    stage
+        .expect_status("the list waits for the dead node", |status| {
+            status.pending_deletion_bytes > 0
+        })
+        .await;
 
     stage.set_mode(node, Removed).await;
-    stage.expect_status("nothing waits", |status| (status.pending_deletion_bytes, status.storage_dead) == (0, 0)).await;
+    stage
+        .expect_status("nothing waits", |status| {
+            (status.pending_deletion_bytes, status.storage_dead) == (0, 0)
+        })
+        .await;
 
     // The removed node must exit when it starts, both with its old data and with an empty disk.
     stage.recover(node).await;
@@ -83,7 +99,9 @@ async fn removal_undone(stage: &Stage<'_>) {
         let node = stage.inject(Crash, Holder("a", 0, 0)).await;
         holders.push(stage.set_mode(node, Removed).await);
     }
-    stage.expect_status("the file is unavailable", |status| status.repair.files_unavailable == 1).await;
+    stage
+        .expect_status("the file is unavailable", |status| status.repair.files_unavailable == 1)
+        .await;
     stage.expect_at_risk(&["a"]).await;
 
     for node in holders {
@@ -105,7 +123,9 @@ async fn maintenance(stage: &Stage<'_>) {
 
     stage.wait(minutes(3)).await;
     stage
-        .expect_status("nothing was copied", |status| (status.repair.copies_made, status.repair.chunks_below) == (0, 5))
+        .expect_status("nothing was copied", |status| {
+            (status.repair.copies_made, status.repair.chunks_below) == (0, 5)
+        })
         .await;
 
     // The maintenance expires a minute later, and repair begins.
@@ -122,7 +142,9 @@ async fn maintenance_and_failure(stage: &Stage<'_>) {
         stage.inject(PowerCut, node).await;
     }
 
-    stage.expect_status("each chunk has a majority again", |status| status.repair.copies_made >= 5).await;
+    stage
+        .expect_status("each chunk has a majority again", |status| status.repair.copies_made >= 5)
+        .await;
 }
 
 async fn drain_and_maintenance(stage: &Stage<'_>) {

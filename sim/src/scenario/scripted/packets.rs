@@ -8,12 +8,14 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("large-packets", 1, 1, large_packets)
             .shows("A short and clean path gets large packets, even through a tunnel (22)."),
-        scripted("large-packets-on-bad-links", 1, 1, large_packets_on_bad_links)
-            .shows("Allowing large packets makes no transfer over a slow, long or lossy link slower (22)."),
+        scripted("large-packets-on-bad-links", 1, 1, large_packets_on_bad_links).shows(
+            "Allowing large packets makes no transfer over a slow, long or lossy link slower (22).",
+        ),
         scripted("large-packets-end", 1, 1, large_packets_end)
             .shows("Transfers fall back to ordinary packets when their path degrades (22)."),
-        scripted("large-packets-end-between-nodes", 1, 3, large_packets_end_between_nodes)
-            .shows("Storage nodes fall back to ordinary packets when the paths between them degrade (22)."),
+        scripted("large-packets-end-between-nodes", 1, 3, large_packets_end_between_nodes).shows(
+            "Storage nodes fall back to ordinary packets when the paths between them degrade (22).",
+        ),
         scripted("large-packets-share", 1, 1, large_packets_share)
             .shows("At a bottleneck, large packets get no more than their share (22)."),
         scripted("long-distance", 1, 1, long_distance)
@@ -59,7 +61,9 @@ async fn large_packets(stage: &Stage<'_>) {
     clean_links(stage).await;
 
     let duplicating = Link { duplicate_ppm: 20_000, ..Link::default() };
-    for (name, link) in [("no fault", Link::default()), ("an MTU of 1280", tunnel()), ("repetitions", duplicating)] {
+    for (name, link) in
+        [("no fault", Link::default()), ("an MTU of 1280", tunnel()), ("repetitions", duplicating)]
+    {
         stage.set_link(AllStorage, link).await;
         stage.compare_packets(name, mib(64), 1, true).await;
     }
@@ -85,10 +89,20 @@ async fn large_packets_on_bad_links(stage: &Stage<'_>) {
 async fn large_packets_end(stage: &Stage<'_>) {
     clean_links(stage).await;
 
-    // The firewall gets the longest time limit: it drops all large packets, so the node looks dead at first.
-    let cases = [(lossy(10_000), 2), (lossy(50_000), 2), (slow(), 4), (tunnel(), 2), (firewall(), 7)];
+    // The firewall gets the longest time limit: it drops all large packets, so the node looks dead
+    // at first.
+    let cases =
+        [(lossy(10_000), 2), (lossy(50_000), 2), (slow(), 4), (tunnel(), 2), (firewall(), 7)];
     for (bad_link, limit_s) in cases {
-        stage.degrade_link_during_transfers(AllStorage, Link::default(), bad_link, mib(52), seconds(limit_s)).await;
+        stage
+            .degrade_link_during_transfers(
+                AllStorage,
+                Link::default(),
+                bad_link,
+                mib(52),
+                seconds(limit_s),
+            )
+            .await;
     }
 }
 
@@ -96,7 +110,15 @@ async fn large_packets_end_between_nodes(stage: &Stage<'_>) {
     clean_links(stage).await;
 
     for bad_link in [lossy(10_000), firewall()] {
-        stage.degrade_link_during_transfers(AllStorage, Link::default(), bad_link, mib(72), seconds(7)).await;
+        stage
+            .degrade_link_during_transfers(
+                AllStorage,
+                Link::default(),
+                bad_link,
+                mib(72),
+                seconds(7),
+            )
+            .await;
 
         // Wait until the storage nodes try large packets again.
         stage.wait(seconds(70)).await;
@@ -107,7 +129,9 @@ async fn large_packets_share(stage: &Stage<'_>) {
     clean_links(stage).await;
 
     for queue_bytes in [300_000, 700_000] {
-        stage.set_link(AllStorage, Link { bandwidth: 20_000_000, queue_bytes, ..Link::default() }).await;
+        stage
+            .set_link(AllStorage, Link { bandwidth: 20_000_000, queue_bytes, ..Link::default() })
+            .await;
         stage.expect_fair_shares(mib(160), seconds(6)).await;
     }
 }
@@ -124,7 +148,12 @@ async fn long_distance(stage: &Stage<'_>) {
 async fn two_threads(stage: &Stage<'_>) {
     // Use 10 Gbit/s, because a second thread only helps if the link is not the bottleneck.
     for nodes in [User(1), AllStorage] {
-        stage.set_link(nodes, Link { bandwidth: 1_250_000_000, queue_bytes: 16 << 20, ..Link::default() }).await;
+        stage
+            .set_link(
+                nodes,
+                Link { bandwidth: 1_250_000_000, queue_bytes: 16 << 20, ..Link::default() },
+            )
+            .await;
     }
 
     stage.expect_speed(mib(160), 90.0, mib(160) / 3).await;

@@ -11,16 +11,21 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("zones", 1, 6, zones)
             .shows("Uploads and repair put the replicas of a chunk into different zones (95)."),
-        scripted("zone-changed", 3, 5, zone_changed)
-            .shows("Replicas move to a node that is now in a zone of its own, even across an election (95)."),
+        scripted("zone-changed", 3, 5, zone_changed).shows(
+            "Replicas move to a node that is now in a zone of its own, even across an election \
+             (95).",
+        ),
         scripted("rebalanced", 1, 4, rebalanced)
             .shows("An empty node gets its share within the budget, and then nothing moves (50)."),
-        scripted("replication-changed", 1, 5, replication_changed)
-            .shows("A file's replication can be raised and lowered, but shared chunks keep the highest one (96)."),
+        scripted("replication-changed", 1, 5, replication_changed).shows(
+            "A file's replication can be raised and lowered, but shared chunks keep the highest \
+             one (96).",
+        ),
         scripted("failing-disk", 1, 4, failing_disk)
             .shows("A node whose disk damages more and more chunks is drained (97)."),
-        scripted("events", 3, 4, events)
-            .shows("The event log reports a node's death and the repair, even after an election (98)."),
+        scripted("events", 3, 4, events).shows(
+            "The event log reports a node's death and the repair, even after an election (98).",
+        ),
     ]
 }
 
@@ -31,7 +36,11 @@ async fn zones(stage: &Stage<'_>) {
     }
 
     stage.upload_many("a", 40, 100).await;
-    stage.expect_chunks("each zone has all", |chunks| chunks.chunks(2).all(|zone| zone[0] + zone[1] == 40)).await;
+    stage
+        .expect_chunks("each zone has all", |chunks| {
+            chunks.chunks(2).all(|zone| zone[0] + zone[1] == 40)
+        })
+        .await;
 
     // Node 2 is the only other node in this zone, so it must take over all replicas of node 1.
     stage.inject(Crash, Storage(1)).await;
@@ -40,15 +49,24 @@ async fn zones(stage: &Stage<'_>) {
 
 async fn zone_changed(stage: &Stage<'_>) {
     stage.upload_many("a", 40, 100).await;
-    // Wait until late replicas are reported. The move restarts the node, which would lose its pending reports.
+    // Wait until late replicas are reported. The move restarts the node, which would lose its
+    // pending reports.
     stage.wait(seconds(10)).await;
 
     stage.move_to_zone(Storage(5), 1).await;
     stage.expect_stored(Storage(5), 40).await;
 
     stage.inject(PowerCut, Leader).await;
-    stage.expect_chunks("the old copies are gone", |chunks| chunks[4] == 40 && chunks.iter().sum::<u64>() == 120).await;
-    stage.expect_status_for(minutes(1), "nothing moves twice", |status| status.repair.balance.moves == 0).await;
+    stage
+        .expect_chunks("the old copies are gone", |chunks| {
+            chunks[4] == 40 && chunks.iter().sum::<u64>() == 120
+        })
+        .await;
+    stage
+        .expect_status_for(minutes(1), "nothing moves twice", |status| {
+            status.repair.balance.moves == 0
+        })
+        .await;
 }
 
 async fn rebalanced(stage: &Stage<'_>) {
@@ -60,21 +78,34 @@ async fn rebalanced(stage: &Stage<'_>) {
     stage.wait(minutes(1)).await;
 
     stage.set_mode(Storage(4), Active).await;
-    stage.expect_status_for(seconds(5), "the budget holds", |status| status.repair.balance.bytes < mib(9)).await;
+    stage
+        .expect_status_for(seconds(5), "the budget holds", |status| {
+            status.repair.balance.bytes < mib(9)
+        })
+        .await;
     stage.until_balanced().await;
 
     stage
         .expect_chunks("all have about a quarter", |chunks| {
-            chunks.iter().sum::<u64>() == 768 && chunks.iter().all(|chunks| (175..=200).contains(chunks))
+            chunks.iter().sum::<u64>() == 768
+                && chunks.iter().all(|chunks| (175..=200).contains(chunks))
         })
         .await;
-    stage.expect_status_for(minutes(2), "no more moves than needed", |status| status.repair.balance.moves <= 192).await;
+    stage
+        .expect_status_for(minutes(2), "no more moves than needed", |status| {
+            status.repair.balance.moves <= 192
+        })
+        .await;
     stage.read_back("a").await;
 }
 
 async fn replication_changed(stage: &Stage<'_>) {
     let expect_replication = async |replicas: u64| {
-        stage.expect_chunks("all copies are stored", |chunks| chunks.iter().sum::<u64>() == 5 * replicas).await
+        stage
+            .expect_chunks("all copies are stored", |chunks| {
+                chunks.iter().sum::<u64>() == 5 * replicas
+            })
+            .await
     };
 
     stage.upload("a", kib(300)).await;
@@ -109,7 +140,11 @@ async fn failing_disk(stage: &Stage<'_>) {
     stage.until_drained(node).await;
 
     stage.set_mode(node, Active).await;
-    stage.expect_status_for(minutes(1), "the drain stays cancelled", |status| status.storage_troubled.is_empty()).await;
+    stage
+        .expect_status_for(minutes(1), "the drain stays cancelled", |status| {
+            status.storage_troubled.is_empty()
+        })
+        .await;
 }
 
 async fn events(stage: &Stage<'_>) {

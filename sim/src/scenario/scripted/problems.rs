@@ -1,6 +1,7 @@
 //! Scenarios about clusters that are running, but unhealthy.
 //!
-//! After each step, the guarantee `status-is-honest` compares the reported status with the real state.
+//! After each step, the guarantee `status-is-honest` compares the reported status with the real
+//! state.
 
 use super::member_copies::roles;
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
@@ -8,16 +9,20 @@ use crate::cluster::fault::FaultKind::{Crash, EmptyDisk, FullDisk, PowerCut};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Follower, Host, Leader};
 use dfs_core::health::{Problem, ProblemKind};
 use dfs_core::refusal::Refusal;
-use dfs_core::settings::SettingKey::{BackupIntervalMs, RebalanceMibPerS, Replication, WriteDomainsMax};
+use dfs_core::settings::SettingKey::{
+    BackupIntervalMs, RebalanceMibPerS, Replication, WriteDomainsMax,
+};
 use dfs_core::wire::metadata::{ClusterSummary, Health};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("copies-on-one-host", 3, 4, copies_on_one_host).nodes_per_host(3).shows(
-            "Chunks with all replicas on one host are reported, and repair spreads them without rebalancing (180).",
+            "Chunks with all replicas on one host are reported, and repair spreads them without \
+             rebalancing (180).",
         ),
-        scripted("full-metadata-is-not-healthy", 3, 3, full_metadata)
-            .shows("Nearly full metadata disks are a problem, and the reason for refused uploads (181)."),
+        scripted("full-metadata-is-not-healthy", 3, 3, full_metadata).shows(
+            "Nearly full metadata disks are a problem, and the reason for refused uploads (181).",
+        ),
         scripted("full-storage-is-named", 1, 3, full_storage)
             .shows("The status says that storage disks are full (181)."),
         scripted("old-backups-are-not-healthy", 1, 3, old_backups)
@@ -26,8 +31,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("A backup whose file is gone no longer counts (182)."),
         scripted("full-root-quota-is-not-healthy", 1, 3, full_root_quota)
             .shows("A full quota of the root is the reason for refused uploads (181)."),
-        scripted("maintenance-keeps-the-majority", 3, 3, maintenance_keeps_the_majority)
-            .shows("The maintenance of a host is refused if the metadata nodes would have no majority (90)."),
+        scripted("maintenance-keeps-the-majority", 3, 3, maintenance_keeps_the_majority).shows(
+            "The maintenance of a host is refused if the metadata nodes would have no majority \
+             (90).",
+        ),
     ]
 }
 
@@ -77,7 +84,11 @@ async fn full_metadata(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
 
     stage.inject(FullDisk, AllMetadata).await;
-    stage.expect_status("uploads are refused", |status| status.problems.first() == Some(&uploads_refused)).await;
+    stage
+        .expect_status("uploads are refused", |status| {
+            status.problems.first() == Some(&uploads_refused)
+        })
+        .await;
     stage.upload("b", kib(100)).refused("nearly full").await;
 
     stage.recover_all().await;
@@ -117,7 +128,9 @@ async fn old_backups(stage: &Stage<'_>) {
 }
 
 async fn deleted_backups(stage: &Stage<'_>) {
-    stage.expect_status("a backup exists", |status| status.backups > 0 && status.is_healthy()).await;
+    stage
+        .expect_status("a backup exists", |status| status.backups > 0 && status.is_healthy())
+        .await;
 
     stage.delete_backups(AllStorage).await;
     stage.block_backups(AllStorage).await;
@@ -130,8 +143,11 @@ async fn full_root_quota(stage: &Stage<'_>) {
     stage.upload("a", kib(100)).await;
     stage.limit_root(Some(kib(100))).await;
 
-    let is_refused = |problem: &Problem| matches!(problem, Problem::UploadsRefused(Refusal::QuotaExceeded(_)));
-    stage.expect_status("uploads are refused", |status| status.problems.iter().any(is_refused)).await;
+    let is_refused =
+        |problem: &Problem| matches!(problem, Problem::UploadsRefused(Refusal::QuotaExceeded(_)));
+    stage
+        .expect_status("uploads are refused", |status| status.problems.iter().any(is_refused))
+        .await;
 
     stage.limit_root(None).await;
     stage.expect_status("the cluster is healthy", ClusterSummary::is_healthy).await;
@@ -155,6 +171,10 @@ async fn maintenance_keeps_the_majority(stage: &Stage<'_>) {
     stage.cancel_reboot(third).await;
 
     stage.inject(FullDisk, third).await;
-    stage.expect_status("its disk is nearly full", |status| status.has(ProblemKind::MetadataDisksFull)).await;
+    stage
+        .expect_status("its disk is nearly full", |status| {
+            status.has(ProblemKind::MetadataDisksFull)
+        })
+        .await;
     stage.ask_for_reboot(second, Some("uploads would be refused")).await;
 }

@@ -11,7 +11,8 @@ use crate::workload::mount::Interface::MountA;
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("overwritten-space-returns", 3, 3, overwritten_space_returns).shows(
-            "An fsync stores what was written, and 25 minutes after the last one a file takes at most 2.5 times its size.",
+            "An fsync stores what was written, and 25 minutes after the last one a file takes at \
+             most 2.5 times its size.",
         ),
         scripted("punched-space-returns", 1, 3, punched_space_returns)
             .shows("Punched holes free their space, even if they are punched one at a time."),
@@ -20,7 +21,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 async fn overwritten_space_returns(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
-    let prepare = [WriteFile("/disk".into(), tree.new_content(mib(4))), Open(1, "/disk".into(), Access::UPDATE)];
+    let prepare = [
+        WriteFile("/disk".into(), tree.new_content(mib(4))),
+        Open(1, "/disk".into(), Access::UPDATE),
+    ];
     stage.call(&mut tree, MountA, prepare).await;
 
     for block in 0..16 {
@@ -46,12 +50,21 @@ async fn overwritten_space_returns(stage: &Stage<'_>) {
 
 async fn punched_space_returns(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
-    let prepare = [WriteFile("/disk".into(), tree.new_content(mib(4))), Open(1, "/disk".into(), Access::UPDATE)];
+    let prepare = [
+        WriteFile("/disk".into(), tree.new_content(mib(4))),
+        Open(1, "/disk".into(), Access::UPDATE),
+    ];
     stage.call(&mut tree, MountA, prepare).await;
 
     // Punch out 240 KiB of every 256 KiB.
     for part in 0..16 {
-        stage.call(&mut tree, MountA, [PunchHole(1, part * kib(256)..part * kib(256) + kib(240)), Sync(1)]).await;
+        stage
+            .call(
+                &mut tree,
+                MountA,
+                [PunchHole(1, part * kib(256)..part * kib(256) + kib(240)), Sync(1)],
+            )
+            .await;
     }
     stage.call(&mut tree, MountA, [Close(1)]).await;
 

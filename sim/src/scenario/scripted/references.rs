@@ -12,20 +12,28 @@ use dfs_core::wire::metadata::{Health, ReferenceFate, ReferenceKind};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("snapshot-outlives-disks", 1, 4, snapshot_outlives_disks)
-            .shows("A purged file that only a snapshot keeps is repaired and drained like any other."),
-        scripted("disks-full-of-snapshots", 1, 3, disks_full_of_snapshots)
-            .shows("Snapshots survive full disks. Refusals report the space that they use, and they can be deleted."),
+        scripted("snapshot-outlives-disks", 1, 4, snapshot_outlives_disks).shows(
+            "A purged file that only a snapshot keeps is repaired and drained like any other.",
+        ),
+        scripted("disks-full-of-snapshots", 1, 3, disks_full_of_snapshots).shows(
+            "Snapshots survive full disks. Refusals report the space that they use, and they can \
+             be deleted.",
+        ),
         scripted("every-keeper-damaged", 1, 3, every_reference_damaged).shows(
-            "`verify` and `fsck` name every kind of reference to lost data, and each can be abandoned (87, 171).",
+            "`verify` and `fsck` name every kind of reference to lost data, and each can be \
+             abandoned (87, 171).",
         ),
-        scripted("keepers-follow-replication", 1, 4, references_follow_replication)
-            .shows("Older versions, parts and the trash follow `replication`, so they block no drain (88, 96)."),
+        scripted("keepers-follow-replication", 1, 4, references_follow_replication).shows(
+            "Older versions, parts and the trash follow `replication`, so they block no drain \
+             (88, 96).",
+        ),
         scripted("lost-version-given-up", 1, 4, lost_version_given_up).shows(
-            "A lost, locked version blocks a drain until it is abandoned. Returning replicas count again (171).",
+            "A lost, locked version blocks a drain until it is abandoned. Returning replicas \
+             count again (171).",
         ),
-        scripted("copies-fall-with-keeper", 1, 4, copies_fall_with_reference)
-            .shows("Shared chunks lose their extra replicas when the file that needed them is gone (96)."),
+        scripted("copies-fall-with-keeper", 1, 4, copies_fall_with_reference).shows(
+            "Shared chunks lose their extra replicas when the file that needed them is gone (96).",
+        ),
     ]
 }
 
@@ -67,7 +75,9 @@ async fn every_reference_damaged(stage: &Stage<'_>) {
         let fate = match reference.role.kind() {
             ReferenceKind::File | ReferenceKind::OlderVersion => ReferenceFate::Deleted,
             ReferenceKind::Part | ReferenceKind::Upload => ReferenceFate::Discarded,
-            ReferenceKind::Held | ReferenceKind::Trash | ReferenceKind::Displaced => ReferenceFate::Expires,
+            ReferenceKind::Held | ReferenceKind::Trash | ReferenceKind::Displaced => {
+                ReferenceFate::Expires
+            }
             ReferenceKind::Snapshot => ReferenceFate::InSnapshot,
         };
         stage.give_up(reference, fate).await;
@@ -94,7 +104,9 @@ async fn references_follow_replication(stage: &Stage<'_>) {
         stage.expect_kept(reference, 4, None).await;
     }
 
-    for kind in [ReferenceKind::Part, ReferenceKind::Held, ReferenceKind::Trash, ReferenceKind::Displaced] {
+    for kind in
+        [ReferenceKind::Part, ReferenceKind::Held, ReferenceKind::Trash, ReferenceKind::Displaced]
+    {
         references.push(stage.make_reference(kind, thick, kind.key()).await);
     }
     stage.replicate_bucket("thick", 3).await;
@@ -176,7 +188,11 @@ async fn lost_version_given_up(stage: &Stage<'_>) {
     stage.set_mode(node, Draining).await;
     stage.wait(minutes(1)).await;
     stage.expect_drain_to_wait(node, &version).await;
-    stage.expect_status("the version raises the alarm", |status| status.repair.chunks_unavailable == 3).await;
+    stage
+        .expect_status("the version raises the alarm", |status| {
+            status.repair.chunks_unavailable == 3
+        })
+        .await;
 
     stage.give_up(&version, ReferenceFate::Locked).await;
     stage.within(seconds(30)).until_drained(node).await;

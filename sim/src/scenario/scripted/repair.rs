@@ -5,53 +5,79 @@ use super::{ScriptedScenario, Stage, kib, mib, milliseconds, scripted, seconds};
 use crate::cluster::fault::FaultKind::{
     Crash, EmptyDisk, FailingReads, HungSync, Isolate, Pause, PowerCut, SlowDisk, Unplug,
 };
-use crate::scenario::stage::Nodes::{AllMetadata, AllStorage, Holder, Leader, Metadata, NonHolder, Storage};
+use crate::scenario::stage::Nodes::{
+    AllMetadata, AllStorage, Holder, Leader, Metadata, NonHolder, Storage,
+};
 use dfs_core::settings::SettingKey::HostRepairDelayMs;
 use dfs_core::wire::metadata::Health;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("dead-node", 3, 5, dead_node)
-            .shows("After a node dies, every chunk gets three verified replicas on other nodes (39)."),
-        scripted("two-dead-nodes", 3, 5, two_dead_nodes)
-            .shows("After two nodes die, the last replica of a chunk is enough to restore both others (39, 46)."),
+        scripted("dead-node", 3, 5, dead_node).shows(
+            "After a node dies, every chunk gets three verified replicas on other nodes (39).",
+        ),
+        scripted("two-dead-nodes", 3, 5, two_dead_nodes).shows(
+            "After two nodes die, the last replica of a chunk is enough to restore both others \
+             (39, 46).",
+        ),
         scripted("fewest-first", 3, 5, fewest_first)
             .shows("Chunks with one replica left are repaired before chunks with two (46)."),
-        scripted("degraded-heals", 3, 3, degraded_heals)
-            .shows("Files that were uploaded while a node was down get all replicas after it returns (23, 40)."),
-        scripted("forgotten-copies", 3, 3, forgotten_copies)
-            .shows("Replicas are made even if the nodes that had them pending have restarted (40)."),
+        scripted("degraded-heals", 3, 3, degraded_heals).shows(
+            "Files that were uploaded while a node was down get all replicas after it returns \
+             (23, 40).",
+        ),
+        scripted("forgotten-copies", 3, 3, forgotten_copies).shows(
+            "Replicas are made even if the nodes that had them pending have restarted (40).",
+        ),
         scripted("no-target", 3, 4, no_target)
             .shows("Missing replicas that no node can take are made once a node joins (45)."),
         scripted("lost-store", 3, 3, lost_store)
             .shows("The replicas of a node that returns with an empty disk are restored at once."),
-        scripted("replaced-copy-returns", 1, 4, replaced_copy_returns)
-            .shows("A replaced replica counts again at once if its node returns, and all other replicas are lost."),
+        scripted("replaced-copy-returns", 1, 4, replaced_copy_returns).shows(
+            "A replaced replica counts again at once if its node returns, and all other replicas \
+             are lost.",
+        ),
         scripted("rotten-source", 3, 5, rotten_source)
             .shows("A damaged replica is neither counted nor copied by repair (48).")
             .large_chunks(),
         scripted("rotten-beside-held", 3, 4, rotten_beside_held)
-            .shows("A damaged replica is not counted if the target of its repair has the chunk already (41, 48).")
+            .shows(
+                "A damaged replica is not counted if the target of its repair has the chunk \
+                 already (41, 48).",
+            )
             .large_chunks(),
         scripted("rotten-in-place", 3, 3, rotten_in_place)
             .shows("A damaged replica is replaced on its own node if there is no other node (48).")
             .large_chunks(),
         scripted("rotten-and-read", 3, 3, rotten_and_read)
-            .shows("A node reports a replica that a reader finds damaged, and repair replaces it (28, 48).")
+            .shows(
+                "A node reports a replica that a reader finds damaged, and repair replaces it \
+                 (28, 48).",
+            )
             .large_chunks(),
         scripted("rotten-and-verified", 3, 3, rotten_and_verified)
-            .shows("A user verifies all replicas of a file, and repair replaces the damaged ones (87).")
+            .shows(
+                "A user verifies all replicas of a file, and repair replaces the damaged ones \
+                 (87).",
+            )
             .large_chunks(),
         scripted("rotten-at-the-start", 3, 3, rotten_at_the_start)
-            .shows("A node reports a replica that it finds damaged when it starts, and repair replaces it (41, 48).")
+            .shows(
+                "A node reports a replica that it finds damaged when it starts, and repair \
+                 replaces it (41, 48).",
+            )
             .large_chunks(),
         scripted("unreadable-when-verified", 3, 4, unreadable_when_verified)
             .shows("A replica that its disk cannot read is replaced when repair verifies it (48)."),
         scripted("unreadable-at-the-start", 3, 3, unreadable_at_the_start)
-            .shows("A node starts despite an unreadable sector in a chunk, and repair replaces the replica (48).")
+            .shows(
+                "A node starts despite an unreadable sector in a chunk, and repair replaces the \
+                 replica (48).",
+            )
             .large_chunks(),
-        scripted("unreadable-in-place", 3, 3, unreadable_in_place)
-            .shows("A replica that its disk cannot read is replaced there, even after a restart (48, 87)."),
+        scripted("unreadable-in-place", 3, 3, unreadable_in_place).shows(
+            "A replica that its disk cannot read is replaced there, even after a restart (48, 87).",
+        ),
         scripted("rotten-at-the-target", 3, 4, rotten_at_the_target)
             .shows("Repair replaces an old damaged replica on its target (41, 48).")
             .large_chunks(),
@@ -59,12 +85,14 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("Temporary read errors lose no replica: repair uses another source (48)."),
         scripted("source-dies", 3, 5, source_dies)
             .shows("Repair continues from other replicas if its source hangs (44)."),
-        scripted("target-dies", 3, 6, target_dies)
-            .shows("Nodes lose power while repair copies to them: only durable replicas are counted."),
+        scripted("target-dies", 3, 6, target_dies).shows(
+            "Nodes lose power while repair copies to them: only durable replicas are counted.",
+        ),
         scripted("leader-dies-in-repair", 3, 5, leader_dies_in_repair)
             .shows("The next leader completes a repair during which the leader died (39)."),
-        scripted("back-in-time", 3, 5, back_in_time)
-            .shows("A dead node returns while its replicas are being replaced: none is lost (36, 41)."),
+        scripted("back-in-time", 3, 5, back_in_time).shows(
+            "A dead node returns while its replicas are being replaced: none is lost (36, 41).",
+        ),
         scripted("old-heartbeats", 3, 5, old_heartbeats)
             .shows("A re-elected leader ignores the heartbeats from its earlier term (37)."),
     ]
@@ -132,7 +160,8 @@ async fn forgotten_copies(stage: &Stage<'_>) {
     stage.inject(Pause, Storage(2)).await;
     stage.upload("a", mib(1)).await;
 
-    // Restart the other two nodes, so that they forget the replicas that they still have to send to node 2.
+    // Restart the other two nodes, so that they forget the replicas that they still have to send to
+    // node 2.
     stage.inject(Crash, Storage(1)).await;
     stage.inject(Crash, Storage(3)).await;
     stage.recover(Storage(1)).await;
@@ -214,7 +243,8 @@ async fn rotten_beside_held(stage: &Stage<'_>) {
     stage.wait(seconds(28)).await;
     stage.expect_repaired("a", 2, dead_node).await;
 
-    // Repair avoids the node of the damaged replica for a minute, and then replaces the replica there.
+    // Repair avoids the node of the damaged replica for a minute, and then replaces the replica
+    // there.
     stage.wait(seconds(50)).await;
     stage.expect_repaired("a", 3, dead_node).await;
     stage.read_back("a").await;
@@ -267,7 +297,8 @@ async fn rotten_and_verified(stage: &Stage<'_>) {
     stage.flip_bit("a", 1, Storage(2)).await;
     stage.expect_damaged("a", 2).await;
 
-    // Repair avoids the node of a damaged replica for a minute, and then replaces the replica there.
+    // Repair avoids the node of a damaged replica for a minute, and then replaces the replica
+    // there.
     stage.wait(seconds(80)).await;
     stage.expect_copies("a", 3).await;
     stage.expect_damaged("a", 0).await;
@@ -277,7 +308,8 @@ async fn rotten_at_the_start(stage: &Stage<'_>) {
     stage.upload("a", mib(1)).await;
     stage.expect_copies("a", 3).await;
 
-    // Damage the replica before the index is saved, so that the node checks the record when it starts.
+    // Damage the replica before the index is saved, so that the node checks the record when it
+    // starts.
     stage.flip_bit("a", 0, Storage(1)).await;
     restart_and_repair(stage).await;
 }
@@ -304,7 +336,8 @@ async fn unreadable_at_the_start(stage: &Stage<'_>) {
     stage.expect_copies("a", 3).await;
     stage.expect_copies("b", 3).await;
 
-    // Break the sector before the index is saved, so that the node reads the records when it starts.
+    // Break the sector before the index is saved, so that the node reads the records when it
+    // starts.
     stage.break_sector("a", 0, Storage(1)).await;
     restart_and_repair(stage).await;
     stage.read_back("b").await;
@@ -326,7 +359,9 @@ async fn unreadable_when_verified(stage: &Stage<'_>) {
     stage.break_sector("a", 3, Holder("a", 0, 1)).await;
     // Repair verifies the replicas of a node that has restarted.
     stage.rolling_restart(Holder("a", 0, 1)).await;
-    stage.expect_status("the unreadable copy was replaced", |status| status.repair.copies_made == 17).await;
+    stage
+        .expect_status("the unreadable copy was replaced", |status| status.repair.copies_made == 17)
+        .await;
 
     stage.until_whole().await;
     stage.read_back("a").await;
@@ -342,7 +377,8 @@ async fn unreadable_in_place(stage: &Stage<'_>) {
     stage.break_sector("a", 3, Storage(1)).await;
     stage.expect_damaged("a", 1).await;
 
-    // Let the node report the damage. After its restart, the node assumes that the replica is intact.
+    // Let the node report the damage. After its restart, the node assumes that the replica is
+    // intact.
     stage.wait(seconds(1)).await;
     restart_and_repair(stage).await;
 }
@@ -461,7 +497,8 @@ async fn old_heartbeats(stage: &Stage<'_>) {
     for _ in 0..3 {
         let old_leader = stage.inject(Isolate, Leader).await;
         stage.expect_other_leader(old_leader).await;
-        // Wait until the last heartbeats that the old leader received are old enough to make the nodes look dead.
+        // Wait until the last heartbeats that the old leader received are old enough to make the
+        // nodes look dead.
         stage.wait(seconds(34)).await;
         stage.recover(old_leader).await;
         stage.until_whole().await;

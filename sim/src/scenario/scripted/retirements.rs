@@ -9,14 +9,20 @@ use dfs_core::wire::metadata::NodeMode::{self, Active, Draining, Removed};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("client-outsleeps-records", 1, 3, client_outsleeps_records)
-            .shows("No request runs twice, even if its client retries after all records of it have expired (20)."),
-        scripted("idle-upload-drained", 3, 6, idle_upload_drained)
-            .shows("Drains move the chunks of an idle upload without waiting for it, and it succeeds later (88)."),
-        scripted("commit-gets-copies", 3, 6, commit_gets_copies)
-            .shows("A commit whose chunks have one replica left waits for repair, and succeeds (22)."),
+        scripted("client-outsleeps-records", 1, 3, client_outsleeps_records).shows(
+            "No request runs twice, even if its client retries after all records of it have \
+             expired (20).",
+        ),
+        scripted("idle-upload-drained", 3, 6, idle_upload_drained).shows(
+            "Drains move the chunks of an idle upload without waiting for it, and it succeeds \
+             later (88).",
+        ),
+        scripted("commit-gets-copies", 3, 6, commit_gets_copies).shows(
+            "A commit whose chunks have one replica left waits for repair, and succeeds (22).",
+        ),
         scripted("drain-with-many-copies", 3, 4, drain_with_many_copies).shows(
-            "A drain names the files that need too many replicas. Deleted files and uploads do not block it (88).",
+            "A drain names the files that need too many replicas. Deleted files and uploads do \
+             not block it (88).",
         ),
         scripted("maintenance-refused", 3, 5, maintenance_refused)
             .shows("A maintenance is refused if chunks or writes would be unavailable (90)."),
@@ -37,7 +43,11 @@ async fn client_outsleeps_records(stage: &Stage<'_>) {
     let sleeper = stage.fall_asleep().await;
 
     stage.wait(minutes(18)).await;
-    stage.expect_status("all is freed", |status| status.restorable_bytes + status.pending_deletion_bytes == 0).await;
+    stage
+        .expect_status("all is freed", |status| {
+            status.restorable_bytes + status.pending_deletion_bytes == 0
+        })
+        .await;
 
     stage.wake(sleeper).await;
 }

@@ -19,7 +19,8 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 const LONG: &[(SettingKey, u64)] = &[(SuspectAfterMs, 25_000), (DeadAfterMs, 60_000)];
 
 /// Timeouts that are much shorter than the defaults, with more frequent heartbeats to match.
-const SHORT: &[(SettingKey, u64)] = &[(HeartbeatIntervalMs, 1_000), (SuspectAfterMs, 3_000), (DeadAfterMs, 8_000)];
+const SHORT: &[(SettingKey, u64)] =
+    &[(HeartbeatIntervalMs, 1_000), (SuspectAfterMs, 3_000), (DeadAfterMs, 8_000)];
 
 /// Timeouts that are invalid on top of [`SHORT`]: one lost heartbeat would make a node suspect.
 const CONTRADICTORY: &[(SettingKey, u64)] = &[(DeadAfterMs, 20_000), (SuspectAfterMs, 1_500)];

@@ -8,7 +8,10 @@ use crate::world::network::Link;
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("narrow-uploads", 3, 4, narrow_uploads)
-            .shows("Uploads over 1 Mbit/s fill the link, send nothing twice, and let other requests pass (22).")
+            .shows(
+                "Uploads over 1 Mbit/s fill the link, send nothing twice, and let other requests \
+                 pass (22).",
+            )
             .large_chunks(),
         scripted("narrow-downloads", 3, 3, narrow_downloads)
             .shows("Downloads over 1 Mbit/s fill the link, and read little twice (26).")
@@ -28,10 +31,15 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
             .shows("A storage node with a tenth of a CPU stays in use (22).")
             .large_chunks(),
         scripted("starved-machine", 3, 4, starved_machine)
-            .shows("No chunk is placed again if the client and all storage nodes get a tenth of a CPU (22).")
+            .shows(
+                "No chunk is placed again if the client and all storage nodes get a tenth of a \
+                 CPU (22).",
+            )
             .large_chunks(),
-        scripted("client-stands-still", 3, 4, client_stands_still)
-            .shows("A client that was suspended finishes its operations, and does not blame the cluster (20, 22)."),
+        scripted("client-stands-still", 3, 4, client_stands_still).shows(
+            "A client that was suspended finishes its operations, and does not blame the cluster \
+             (20, 22).",
+        ),
     ]
 }
 
@@ -66,18 +74,23 @@ async fn narrow_downloads(stage: &Stage<'_>) {
 async fn narrow_small_files(stage: &Stage<'_>) {
     // Use long names, so that the listing is large.
     let long_suffix = format!("/{:x<240}", "").repeat(3);
-    let names: Vec<String> = (0..160).map(|number| format!("long/{number:03}{long_suffix}")).collect();
+    let names: Vec<String> =
+        (0..160).map(|number| format!("long/{number:03}{long_suffix}")).collect();
     for name in &names {
         stage.upload(name, 0).await;
     }
 
     stage.narrow_link(User(1), 1_000).await;
-    stage.within(seconds(5)).expect_listed("long/", &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    stage
+        .within(seconds(5))
+        .expect_listed("long/", &names.iter().map(String::as_str).collect::<Vec<_>>())
+        .await;
 
     stage.upload_flood("small", 32, kib(60)).within(seconds(25)).await;
     stage.expect_settled("small", 0).await;
 
-    // The downloads need 16 s. Reads that queue on the link look stuck, but the client must not repeat them on other replicas.
+    // The downloads need 16 s. Reads that queue on the link look stuck, but the client must not
+    // repeat them on other replicas.
     stage.read_flood("small/0", 32).within(seconds(30)).await;
 }
 
@@ -88,7 +101,8 @@ async fn narrow_replication(stage: &Stage<'_>) {
 }
 
 async fn narrow_repair(stage: &Stage<'_>) {
-    // At 250 kbit/s, a chunk of 1 MiB takes as long as a chunk of the default size takes at 1 Mbit/s.
+    // At 250 kbit/s, a chunk of 1 MiB takes as long as a chunk of the default size takes at 1
+    // Mbit/s.
     stage.upload("a", mib(4)).await;
     stage.expect_copies("a", 3).await;
 
@@ -106,7 +120,8 @@ async fn full_datagrams(stage: &Stage<'_>) {
 }
 
 async fn starved_node(stage: &Stage<'_>) {
-    // Turn off packet loss. The starved node sends only one keep-alive per period, so losing one would rightly get the node replaced.
+    // Turn off packet loss. The starved node sends only one keep-alive per period, so losing one
+    // would rightly get the node replaced.
     stage.set_link(Storage(1), Link::default()).await;
     stage.starve(Storage(1), milliseconds(500)).await;
 
@@ -138,7 +153,8 @@ async fn client_stands_still(stage: &Stage<'_>) {
     operations.push(stage.read("old").spawn());
     stage.wait(milliseconds(20)).await;
 
-    // Suspend the client twice. It loses its connections the first time, and is suspended again before it has reconnected.
+    // Suspend the client twice. It loses its connections the first time, and is suspended again
+    // before it has reconnected.
     for _ in 0..2 {
         stage.inject(Pause, User(1)).await;
         stage.wait(seconds(35)).await;

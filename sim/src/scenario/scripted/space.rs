@@ -6,51 +6,70 @@ use crate::scenario::stage::Nodes::{AllStorage, Holder, Leader, Metadata, Storag
 use dfs_client::VerificationReport;
 use dfs_core::limit::INVENTORY_PAGE_MAX;
 use dfs_core::settings::SettingKey;
-use dfs_core::settings::SettingKey::{BackupIntervalMs, DeleteGraceMs, ScrubPeriodMs, UploadExpiryMs};
+use dfs_core::settings::SettingKey::{
+    BackupIntervalMs, DeleteGraceMs, ScrubPeriodMs, UploadExpiryMs,
+};
 use dfs_core::wire::metadata::NodeMode;
 use std::time::Duration;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("space-returns", 3, 3, space_returns)
-            .shows("The space of deleted files, replaced files and unfinished uploads is reclaimed (51)."),
-        scripted("space-returns-everywhere", 3, 3, space_returns_everywhere)
-            .shows("A storage node that was offline when files were deleted frees their space when it returns (51)."),
+        scripted("space-returns", 3, 3, space_returns).shows(
+            "The space of deleted files, replaced files and unfinished uploads is reclaimed (51).",
+        ),
+        scripted("space-returns-everywhere", 3, 3, space_returns_everywhere).shows(
+            "A storage node that was offline when files were deleted frees their space when it \
+             returns (51).",
+        ),
         scripted("left-over-chunks", 3, 3, left_over_chunks)
             .shows("A disk that returns after its files were freed loses their chunks (51)."),
-        scripted("room-returns", 3, 3, space_is_reused)
-            .shows("A cluster that stores and deletes many times its capacity does not stay full (51)."),
-        scripted("freed-early", 1, 3, freed_early)
-            .shows("A deleted file is freed before its grace period ends if the disks are full (51)."),
+        scripted("room-returns", 3, 3, space_is_reused).shows(
+            "A cluster that stores and deletes many times its capacity does not stay full (51).",
+        ),
+        scripted("freed-early", 1, 3, freed_early).shows(
+            "A deleted file is freed before its grace period ends if the disks are full (51).",
+        ),
         scripted("room-returns-without-holes", 3, 3, space_returns_without_holes)
             .shows("Space is also reclaimed on file systems that cannot punch holes (51)."),
-        scripted("surplus-copies", 3, 4, surplus_copies)
-            .shows("A storage node that returns after its replicas were replaced deletes its own (41)."),
+        scripted("surplus-copies", 3, 4, surplus_copies).shows(
+            "A storage node that returns after its replicas were replaced deletes its own (41).",
+        ),
         scripted("counted-surplus", 3, 4, counted_surplus).shows(
-            "A surplus replica stops counting before it is deleted, and only if the other replicas are alive (41).",
+            "A surplus replica stops counting before it is deleted, and only if the other \
+             replicas are alive (41).",
         ),
         scripted("copy-outlives-original", 3, 3, copy_outlives_original)
             .shows("A copy of a file keeps the shared chunks when the original is freed (85)."),
         scripted("quarantine", 3, 3, quarantine)
             .shows("If a metadata recovery loses a file, its chunks are kept and reported (72)."),
-        scripted("missing-copies", 3, 3, missing_copies)
-            .shows("Chunks that are missing on the disk of a storage node are noticed, and copied again (41)."),
-        scripted("scrubbed", 3, 3, scrubbed)
-            .shows("Scrubbing finds a damaged replica that no client reads, and repair replaces it (48)."),
-        scripted("deleted-while-verified", 3, 3, deleted_while_verified)
-            .shows("Verification reports no missing replicas for a file that was freed meanwhile (87)."),
-        scripted("space-after-backup", 3, 3, space_after_backup)
-            .shows("Chunks are deleted only when a backup of the metadata lists them as freed (51)."),
-        scripted("purged", 3, 3, purged)
-            .shows("The space of a purged file is reclaimed within five minutes, on an idle or a full cluster (51)."),
+        scripted("missing-copies", 3, 3, missing_copies).shows(
+            "Chunks that are missing on the disk of a storage node are noticed, and copied again \
+             (41).",
+        ),
+        scripted("scrubbed", 3, 3, scrubbed).shows(
+            "Scrubbing finds a damaged replica that no client reads, and repair replaces it (48).",
+        ),
+        scripted("deleted-while-verified", 3, 3, deleted_while_verified).shows(
+            "Verification reports no missing replicas for a file that was freed meanwhile (87).",
+        ),
+        scripted("space-after-backup", 3, 3, space_after_backup).shows(
+            "Chunks are deleted only when a backup of the metadata lists them as freed (51).",
+        ),
+        scripted("purged", 3, 3, purged).shows(
+            "The space of a purged file is reclaimed within five minutes, on an idle or a full \
+             cluster (51).",
+        ),
     ]
 }
 
 const MINUTE_MS: u64 = 60_000;
 
 /// Settings that free space as soon as possible: the shortest grace period, and frequent backups.
-pub const SOON: &[(SettingKey, u64)] =
-    &[(DeleteGraceMs, 15 * MINUTE_MS), (UploadExpiryMs, 15 * MINUTE_MS), (BackupIntervalMs, MINUTE_MS)];
+pub const SOON: &[(SettingKey, u64)] = &[
+    (DeleteGraceMs, 15 * MINUTE_MS),
+    (UploadExpiryMs, 15 * MINUTE_MS),
+    (BackupIntervalMs, MINUTE_MS),
+];
 
 pub(super) const fn minutes(count: u64) -> Duration {
     Duration::from_secs(60 * count)
@@ -68,7 +87,11 @@ async fn space_returns(stage: &Stage<'_>) {
     stage.delete("deleted").await;
     stage.expect_copies("kept", 3).await;
     stage.wait(minutes(14)).await;
-    stage.expect_status("deleted files can be restored", |status| status.restorable_bytes == 2 * kib(300)).await;
+    stage
+        .expect_status("deleted files can be restored", |status| {
+            status.restorable_bytes == 2 * kib(300)
+        })
+        .await;
 
     // Kill the leader. The next one must finish freeing the space.
     let old_leader = stage.inject(PowerCut, Leader).await;
@@ -102,7 +125,9 @@ async fn space_returns_everywhere(stage: &Stage<'_>) {
 
     stage.recover(Storage(1)).await;
     stage.expect_stored(Storage(1), 5).await;
-    stage.expect_status("nothing is left to free", |status| status.pending_deletion_bytes == 0).await;
+    stage
+        .expect_status("nothing is left to free", |status| status.pending_deletion_bytes == 0)
+        .await;
 
     stage.until_whole().await;
     stage.read_back("kept").await;
@@ -118,7 +143,11 @@ async fn left_over_chunks(stage: &Stage<'_>) {
     stage.delete("deleted").await;
     stage.wait(minutes(22)).await;
     stage.expect_stored(AllStorage, 5).await;
-    stage.expect_status("the list of freed content is empty", |status| status.pending_deletion_bytes == 0).await;
+    stage
+        .expect_status("the list of freed content is empty", |status| {
+            status.pending_deletion_bytes == 0
+        })
+        .await;
 
     // The old disk image brings the freed chunks back, and the node must delete them again.
     stage.inject(OlderDisk, Storage(1)).await;
@@ -197,7 +226,8 @@ async fn counted_surplus(stage: &Stage<'_>) {
     let returning_node = stage.inject(Crash, Holder("a", 0, 0)).await;
     stage.expect_repaired("a", 3, returning_node).await;
 
-    // Replicas on a node in maintenance do not justify a deletion, so the fourth replica counts again.
+    // Replicas on a node in maintenance do not justify a deletion, so the fourth replica counts
+    // again.
     let offline_node = stage.begin_maintenance(Holder("a", 0, 0), minutes(60)).await;
     stage.inject(Crash, offline_node).await;
     stage.recover(returning_node).await;
@@ -284,7 +314,9 @@ async fn deleted_while_verified(stage: &Stage<'_>) {
 
     stage.delete("deleted").await;
     stage
-        .expect_verified(&file, "it can be restored", |report| (report.files, report.copies().intact) == (1, 15))
+        .expect_verified(&file, "it can be restored", |report| {
+            (report.files, report.copies().intact) == (1, 15)
+        })
         .await;
 
     stage.wait(minutes(22)).await;
@@ -304,7 +336,11 @@ async fn space_after_backup(stage: &Stage<'_>) {
     stage.wait(minutes(2)).await;
     stage.delete("deleted").await;
     stage.wait(minutes(30)).await;
-    stage.expect_status("the space waits for a backup", |status| status.pending_deletion_bytes == kib(300)).await;
+    stage
+        .expect_status("the space waits for a backup", |status| {
+            status.pending_deletion_bytes == kib(300)
+        })
+        .await;
     stage.expect_stored(AllStorage, 5).await;
 
     stage.change_settings(&[(BackupIntervalMs, MINUTE_MS)]).await;
@@ -322,7 +358,8 @@ async fn purged(stage: &Stage<'_>) {
     stage.delete("old").await;
     stage.delete("restorable").await;
 
-    // Let the cluster become idle: once the results of these requests expire, the leader seldom writes the cluster time.
+    // Let the cluster become idle: once the results of these requests expire, the leader seldom
+    // writes the cluster time.
     stage.wait(minutes(18)).await;
     stage.purge("old").await;
     stage.within(minutes(1)).expect_stored(AllStorage, 15).await;
@@ -337,7 +374,11 @@ async fn purged(stage: &Stage<'_>) {
     stage.wait(minutes(3)).await;
     stage.within(minutes(1)).expect_stored(AllStorage, 10).await;
     stage.recover(old_leader).await;
-    stage.expect_status("the other file can be restored", |status| status.restorable_bytes == kib(300)).await;
+    stage
+        .expect_status("the other file can be restored", |status| {
+            status.restorable_bytes == kib(300)
+        })
+        .await;
 
     // Purging also works on a full cluster.
     stage.leave_space(AllStorage, mib(12)).await;

@@ -6,12 +6,15 @@ use crate::scenario::stage::Nodes::{AllStorage, Holder, Leader, Storage};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("stop-while-writing", 3, 4, stop_while_writing)
-            .shows("A node finishes the uploads that it receives before it stops, and stops soon (64)."),
-        scripted("stop-while-reading", 3, 3, stop_while_reading)
-            .shows("A node finishes the downloads that it serves before it stops, and stops soon (64)."),
-        scripted("stop-leader", 3, 3, stop_leader)
-            .shows("The leader stops during an upload: the upload succeeds under another leader (64)."),
+        scripted("stop-while-writing", 3, 4, stop_while_writing).shows(
+            "A node finishes the uploads that it receives before it stops, and stops soon (64).",
+        ),
+        scripted("stop-while-reading", 3, 3, stop_while_reading).shows(
+            "A node finishes the downloads that it serves before it stops, and stops soon (64).",
+        ),
+        scripted("stop-leader", 3, 3, stop_leader).shows(
+            "The leader stops during an upload: the upload succeeds under another leader (64).",
+        ),
     ]
 }
 

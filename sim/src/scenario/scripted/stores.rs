@@ -1,4 +1,5 @@
-//! Scenarios about storage disks that lose files or last replicas, are full to the last block, or hang.
+//! Scenarios about storage disks that lose files or last replicas, are full to the last block, or
+//! hang.
 
 use super::space::{SOON, minutes};
 use super::{ScriptedScenario, Stage, kib, scripted, seconds};
@@ -10,18 +11,28 @@ use dfs_core::wire::metadata::{ClusterSummary, FreeingWait};
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("all-copies-damaged", 1, 3, all_copies_damaged)
-            .shows("A chunk whose replicas are all damaged is unavailable, until one can be read again (91)."),
-        scripted("last-copy-missing", 1, 1, last_copy_missing)
-            .shows("A chunk whose only replica is missing is unavailable, until its file is put back (91)."),
-        scripted("lost-segments", 1, 3, lost_segments)
-            .shows("Chunks in a missing or shortened segment file are replaced right after the start (41)."),
-        scripted("full-to-the-last-block", 1, 3, full_to_the_last_block)
-            .shows("Completely full disks still store the backup that freeing waits for, and then free space (51)."),
+        scripted("all-copies-damaged", 1, 3, all_copies_damaged).shows(
+            "A chunk whose replicas are all damaged is unavailable, until one can be read again \
+             (91).",
+        ),
+        scripted("last-copy-missing", 1, 1, last_copy_missing).shows(
+            "A chunk whose only replica is missing is unavailable, until its file is put back \
+             (91).",
+        ),
+        scripted("lost-segments", 1, 3, lost_segments).shows(
+            "Chunks in a missing or shortened segment file are replaced right after the start \
+             (41).",
+        ),
+        scripted("full-to-the-last-block", 1, 3, full_to_the_last_block).shows(
+            "Completely full disks still store the backup that freeing waits for, and then free \
+             space (51).",
+        ),
         scripted("no-room-for-backups", 1, 3, no_space_for_backups)
             .shows("If backups do not fit, `status` says that freeing waits for one (51)."),
-        scripted("hung-storage-disk", 1, 4, hung_storage_disk)
-            .shows("A storage node whose fsync never returns is reported, and uploads continue on the others (56)."),
+        scripted("hung-storage-disk", 1, 4, hung_storage_disk).shows(
+            "A storage node whose fsync never returns is reported, and uploads continue on the \
+             others (56).",
+        ),
         scripted("hung-storage-disks", 1, 3, hung_storage_disks)
             .shows("An upload that waits for hanging disks fails with the reason (56)."),
     ]
@@ -48,7 +59,9 @@ async fn all_copies_damaged(stage: &Stage<'_>) {
     stage.expect_bad_copy("a", 1).await;
 
     let file = stage.present_version("a").await;
-    stage.expect_verified(&file, "the last copy is damaged", |report| report.copies().damaged == 1).await;
+    stage
+        .expect_verified(&file, "the last copy is damaged", |report| report.copies().damaged == 1)
+        .await;
 
     // Wait for an inventory, which must not delete the damaged replicas.
     stage.wait(minutes(16)).await;
@@ -122,7 +135,8 @@ async fn full_to_the_last_block(stage: &Stage<'_>) {
     stage.wait(seconds(10)).await;
 
     for (name, chunks_left) in [("a", 2), ("b", 0)] {
-        // Stop the nodes before filling their disks, because stopping releases the unused space of the last segment.
+        // Stop the nodes before filling their disks, because stopping releases the unused space of
+        // the last segment.
         stage.inject(Stop, AllStorage).await;
         stage.inject(FilledDisk, AllStorage).await;
         stage.start(AllStorage).await;
@@ -160,7 +174,9 @@ async fn hung_storage_disk(stage: &Stage<'_>) {
 
     // Each file uses three of the four nodes, so some of these uploads hit the hung disk.
     stage.within(seconds(30)).upload_many("first", 12, kib(100)).await;
-    let is_reported = |status: &ClusterSummary| status.problems.contains(&Problem::StorageDisksHang(vec![NodeId(1)]));
+    let is_reported = |status: &ClusterSummary| {
+        status.problems.contains(&Problem::StorageDisksHang(vec![NodeId(1)]))
+    };
     stage.expect_status("the disk hangs", is_reported).await;
 
     stage.within(seconds(2)).upload_many("later", 12, kib(100)).await;
@@ -176,7 +192,11 @@ async fn hung_storage_disks(stage: &Stage<'_>) {
     stage.upload("before", kib(300)).await;
 
     stage.inject(HungSync, AllStorage).await;
-    stage.within(seconds(60)).upload("a", kib(300)).refused("a durable write needs 2 storage nodes").await;
+    stage
+        .within(seconds(60))
+        .upload("a", kib(300))
+        .refused("a durable write needs 2 storage nodes")
+        .await;
     stage.read_back("before").await;
 
     stage.recover(AllStorage).await;

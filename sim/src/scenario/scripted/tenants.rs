@@ -8,26 +8,46 @@ use crate::workload::tenants::{Crowd, LockOut};
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("hostile-users", 1, 3, hostile_users)
-            .shows("Users who try everything get only what their changing grants and quotas allow (130, 140, 141).")
+            .shows(
+                "Users who try everything get only what their changing grants and quotas allow \
+                 (130, 140, 141).",
+            )
             .with_tenants(),
         scripted("hundred-uploads", 1, 3, hundred_uploads)
-            .shows("Of a hundred concurrent uploads, exactly as many succeed as fit into the quota (131).")
+            .shows(
+                "Of a hundred concurrent uploads, exactly as many succeed as fit into the quota \
+                 (131).",
+            )
             .with_tenants(),
         scripted("user-removed", 3, 3, user_removed)
-            .shows("A removed user is locked out at once, even by the next leader and by storage nodes (120, 142).")
+            .shows(
+                "A removed user is locked out at once, even by the next leader and by storage \
+                 nodes (120, 142).",
+            )
             .with_tenants(),
         scripted("key-revoked-at-level-1", 3, 3, key_revoked)
-            .shows("A new leader refuses a revoked key, even at a format level where `apply` does not check it (120).")
+            .shows(
+                "A new leader refuses a revoked key, even at a format level where `apply` does \
+                 not check it (120).",
+            )
             .at_first_level()
             .with_tenants(),
         scripted("key-revoked", 3, 3, key_revoked)
-            .shows("A revoked key is refused by a new leader that has not yet applied the revocation (120).")
+            .shows(
+                "A revoked key is refused by a new leader that has not yet applied the revocation \
+                 (120).",
+            )
             .with_tenants(),
         scripted("rights-recovered", 1, 3, rights_recovered)
-            .shows("Grants, quotas and usage are the same after a recovery from a backup (130, 140).")
+            .shows(
+                "Grants, quotas and usage are the same after a recovery from a backup (130, 140).",
+            )
             .with_tenants(),
         scripted("removal-recovered", 1, 3, removal_recovered)
-            .shows("After a recovery, neither a user who was removed since the backup nor an unknown key is served (120, 167).")
+            .shows(
+                "After a recovery, neither a user who was removed since the backup nor an unknown \
+                 key is served (120, 167).",
+            )
             .users_who_know(&[&[1], &[1]]),
     ]
 }

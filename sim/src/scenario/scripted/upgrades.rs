@@ -8,8 +8,10 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("upgrade", 3, 4, upgrade)
             .shows("Nodes change between two builds until the upgrade is finalized (101)."),
-        scripted("old-build-returns", 3, 4, old_build_returns)
-            .shows("After an upgrade is finalized, the old build exits, with its data or with an empty disk (101)."),
+        scripted("old-build-returns", 3, 4, old_build_returns).shows(
+            "After an upgrade is finalized, the old build exits, with its data or with an empty \
+             disk (101).",
+        ),
     ]
 }
 

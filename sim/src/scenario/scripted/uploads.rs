@@ -8,33 +8,45 @@ use std::time::Duration;
 
 pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
-        scripted("sizes", 3, 4, sizes).shows("Files of sizes around every boundary are read back (2)."),
-        scripted("degraded-upload", 3, 3, degraded_upload)
-            .shows("An upload succeeds with one of three nodes down, and leaves no replica pending (23)."),
+        scripted("sizes", 3, 4, sizes)
+            .shows("Files of sizes around every boundary are read back (2)."),
+        scripted("degraded-upload", 3, 3, degraded_upload).shows(
+            "An upload succeeds with one of three nodes down, and leaves no replica pending (23).",
+        ),
         scripted("too-few-nodes", 3, 3, too_few_nodes)
             .shows("An upload is refused while fewer nodes are up than a write needs (23)."),
         scripted("too-few-copies", 3, 3, too_few_copies)
             .shows("An upload does not succeed with fewer replicas than a write needs (24)."),
-        scripted("dying-node", 3, 5, dying_node).shows("A node that dies during an upload is replaced (22)."),
-        scripted("hanging-node", 3, 5, hanging_node).shows("A node that hangs during an upload is replaced (22)."),
-        scripted("hanging-replica", 3, 3, hanging_replica)
-            .shows("A replica that hangs delays each acknowledgement by less than a second (22, 27)."),
-        scripted("two-writers", 3, 4, two_writers)
-            .shows("A paused node resumes writing chunks that others have written: one content stays (18)."),
+        scripted("dying-node", 3, 5, dying_node)
+            .shows("A node that dies during an upload is replaced (22)."),
+        scripted("hanging-node", 3, 5, hanging_node)
+            .shows("A node that hangs during an upload is replaced (22)."),
+        scripted("hanging-replica", 3, 3, hanging_replica).shows(
+            "A replica that hangs delays each acknowledgement by less than a second (22, 27).",
+        ),
+        scripted("two-writers", 3, 4, two_writers).shows(
+            "A paused node resumes writing chunks that others have written: one content stays \
+             (18).",
+        ),
         scripted("create-reply-lost", 3, 3, create_reply_lost)
             .shows("An upload succeeds once if the reply to its first request is lost (20)."),
-        scripted("chunk-reply-lost", 3, 3, chunk_reply_lost)
-            .shows("Chunks whose acknowledgements are lost are written again, with one content (18, 20)."),
+        scripted("chunk-reply-lost", 3, 3, chunk_reply_lost).shows(
+            "Chunks whose acknowledgements are lost are written again, with one content (18, 20).",
+        ),
         scripted("replies-lost", 3, 3, replies_lost)
             .shows("Uploads and deletes take effect once, whichever reply is lost (20)."),
         scripted("late-commit", 3, 3, late_commit)
             .shows("A commit that is retried after a delete leaves the file deleted (21)."),
-        scripted("another-source", 3, 4, another_source)
-            .shows("An upload does not reuse the chunks of another source with the same size (15)."),
-        scripted("replica-stands-still", 3, 3, replica_stands_still)
-            .shows("A node that hung during an upload gets its replicas soon after it resumes (23, 40)."),
-        scripted("blobs-ahead", 1, 4, blobs_ahead)
-            .shows("Small files with preallocated blobs get their directory's replication, even during a drain (23)."),
+        scripted("another-source", 3, 4, another_source).shows(
+            "An upload does not reuse the chunks of another source with the same size (15).",
+        ),
+        scripted("replica-stands-still", 3, 3, replica_stands_still).shows(
+            "A node that hung during an upload gets its replicas soon after it resumes (23, 40).",
+        ),
+        scripted("blobs-ahead", 1, 4, blobs_ahead).shows(
+            "Small files with preallocated blobs get their directory's replication, even during a \
+             drain (23).",
+        ),
     ]
 }
 
@@ -116,10 +128,12 @@ async fn hanging_node(stage: &Stage<'_>) {
 
 /// Maximum time to an acknowledgement while a node other than the primary hangs.
 ///
-/// The primary (the node to which the client sends the chunk) drops a node that accepts no data for 250 ms. Once enough replicas are durable, it waits 200 ms for the others.
+/// The primary (the node to which the client sends the chunk) drops a node that accepts no data for
+/// 250 ms. Once enough replicas are durable, it waits 200 ms for the others.
 const REPLICA_HANGS: Duration = milliseconds(700);
 
-/// Maximum time to an acknowledgement while the primary hangs. The client stops using it after 750 ms.
+/// Maximum time to an acknowledgement while the primary hangs. The client stops using it after
+/// 750 ms.
 const PRIMARY_HANGS: Duration = seconds(1);
 
 async fn hanging_replica(stage: &Stage<'_>) {
@@ -188,8 +202,18 @@ async fn chunk_reply_lost(stage: &Stage<'_>) {
 /// File names, each with the delay in milliseconds after which its upload starts to lose replies.
 ///
 /// The delays cover all phases of a small upload: creating the file, writing and committing.
-const MOMENTS: [(&str, u64); 10] =
-    [("a", 1), ("b", 3), ("c", 5), ("d", 7), ("e", 9), ("f", 12), ("g", 15), ("h", 20), ("i", 25), ("j", 30)];
+const MOMENTS: [(&str, u64); 10] = [
+    ("a", 1),
+    ("b", 3),
+    ("c", 5),
+    ("d", 7),
+    ("e", 9),
+    ("f", 12),
+    ("g", 15),
+    ("h", 20),
+    ("i", 25),
+    ("j", 30),
+];
 
 async fn replies_lost(stage: &Stage<'_>) {
     stage.upload("warm", kib(100)).await;
@@ -266,7 +290,8 @@ async fn blobs_ahead(stage: &Stage<'_>) {
     uploads.await;
     stage.expect_requests("commit", false, 0..=0).await;
 
-    // This bucket has another replication, so the leader refuses commits with the preallocated blobs.
+    // This bucket has another replication, so the leader refuses commits with the preallocated
+    // blobs.
     stage.upload_many("few", 20, kib(1)).await;
     stage.expect_requests("commit", false, 1..=20).await;
     for number in 0..20 {

@@ -4,7 +4,8 @@ use super::{ScriptedScenario, Stage, scripted};
 use crate::cluster::fault::FaultKind::{Crash, FullDisk};
 use crate::scenario::stage::Nodes::{AllMetadata, AllStorage};
 use crate::workload::mount::Call::{
-    AppendFile, Close, DropCaches, Idle, Kill, Open, Read, ReadFile, Sync, Truncate, Write, WriteFile,
+    AppendFile, Close, DropCaches, Idle, Kill, Open, Read, ReadFile, Sync, Truncate, Write,
+    WriteFile,
 };
 use crate::workload::mount::Interface::{Client, MountA, MountB};
 use crate::workload::mount::{Access, Reply};
@@ -21,19 +22,26 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
     vec![
         scripted("mount-killed-with-open-log", 1, 3, killed_with_open_log)
             .shows("A mount stores written bytes within seconds, even if the file stays open."),
-        scripted("mount-outlasts-outage", 1, 3, outlasts_outage)
-            .shows("A mount keeps dirty data while storage is down, even after a close, and stores it later."),
-        scripted("mount-meets-full-metadata", 1, 3, meets_full_metadata)
-            .shows("Once a mount sees that the metadata disks are full, its writes fail until there is free space."),
+        scripted("mount-outlasts-outage", 1, 3, outlasts_outage).shows(
+            "A mount keeps dirty data while storage is down, even after a close, and stores it \
+             later.",
+        ),
+        scripted("mount-meets-full-metadata", 1, 3, meets_full_metadata).shows(
+            "Once a mount sees that the metadata disks are full, its writes fail until there is \
+             free space.",
+        ),
         scripted("mount-misses-reply", 1, 3, misses_reply)
             .shows("A mount that retries an append whose reply was lost does not append twice."),
         scripted("mount-loses-bytes", 1, 3, loses_bytes).shows(
-            "If a mount must drop bytes, every open handle fails until it is closed, and so does the next fsync.",
+            "If a mount must drop bytes, every open handle fails until it is closed, and so does \
+             the next fsync.",
         ),
-        scripted("mount-splits-write", 1, 3, splits_write)
-            .shows("A program gets an error if data is lost during a write that the kernel has split."),
-        scripted("mount-in-full-quota", 1, 3, in_full_quota)
-            .shows("A write that exceeds a quota fails itself, and the writes before it are stored."),
+        scripted("mount-splits-write", 1, 3, splits_write).shows(
+            "A program gets an error if data is lost during a write that the kernel has split.",
+        ),
+        scripted("mount-in-full-quota", 1, 3, in_full_quota).shows(
+            "A write that exceeds a quota fails itself, and the writes before it are stored.",
+        ),
         scripted("truncation-fails", 1, 3, truncation_fails)
             .shows("A truncation that has failed does not take effect later."),
     ]
@@ -41,7 +49,13 @@ pub(super) fn all() -> Vec<ScriptedScenario> {
 
 async fn killed_with_open_log(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
-    stage.call(&mut tree, MountA, [Open(1, "/log".into(), Access::REWRITE), Write(1, 0, "first".into()), Idle]).await;
+    stage
+        .call(
+            &mut tree,
+            MountA,
+            [Open(1, "/log".into(), Access::REWRITE), Write(1, 0, "first".into()), Idle],
+        )
+        .await;
     stage.call(&mut tree, MountB, [Open(1, "/log".into(), Access::READ), Read(1, 0..100)]).await;
 
     stage.call(&mut tree, MountA, [Write(1, 5, "second".into()), Idle]).await;
@@ -61,7 +75,8 @@ async fn outlasts_outage(stage: &Stage<'_>) {
 
     stage.inject(Crash, AllStorage).await;
     for (descriptor, path) in [(1, "/open"), (2, "/closed")] {
-        let calls = [Open(descriptor, path.into(), Access::APPEND), Write(descriptor, 0, "first".into())];
+        let calls =
+            [Open(descriptor, path.into(), Access::APPEND), Write(descriptor, 0, "first".into())];
         stage.call(&mut tree, MountA, calls).await;
     }
 
@@ -73,7 +88,9 @@ async fn outlasts_outage(stage: &Stage<'_>) {
     stage.recover(AllStorage).await;
     stage.wait(OUTAGE).await;
 
-    stage.call_aside(&mut tree, Client, ReadFile("/closed".into()), Ok(Reply::Bytes("first".into()))).await;
+    stage
+        .call_aside(&mut tree, Client, ReadFile("/closed".into()), Ok(Reply::Bytes("first".into())))
+        .await;
     stage.call(&mut tree, MountA, [Write(1, 0, "third".into()), Close(1)]).await;
     stage.call(&mut tree, MountB, [ReadFile("/open".into())]).await;
 }
@@ -84,7 +101,13 @@ async fn meets_full_metadata(stage: &Stage<'_>) {
 
     stage.inject(FullDisk, AllMetadata).await;
     stage.wait(OUTAGE).await;
-    stage.call(&mut tree, MountA, [Open(1, "/log".into(), Access::APPEND), Write(1, 0, "kept".into())]).await;
+    stage
+        .call(
+            &mut tree,
+            MountA,
+            [Open(1, "/log".into(), Access::APPEND), Write(1, 0, "kept".into())],
+        )
+        .await;
 
     for call in [Sync(1), Write(1, 0, "refused".into()), AppendFile("/conf".into(), "new".into())] {
         stage.call_aside(&mut tree, MountA, call, Err(Errno::NOSPC)).await;
@@ -99,10 +122,16 @@ async fn meets_full_metadata(stage: &Stage<'_>) {
 
 async fn misses_reply(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
-    let prepare = [Open(1, "/log".into(), Access::APPEND), Write(1, 0, "a".into()), Sync(1), Write(1, 0, "b".into())];
+    let prepare = [
+        Open(1, "/log".into(), Access::APPEND),
+        Write(1, 0, "a".into()),
+        Sync(1),
+        Write(1, 0, "b".into()),
+    ];
     stage.call(&mut tree, MountA, prepare).await;
 
-    // Lose exactly the reply to the commit: first stall the upload by dropping the storage nodes' replies, and let it continue only when the leader's replies are dropped.
+    // Lose exactly the reply to the commit: first stall the upload by dropping the storage nodes'
+    // replies, and let it continue only when the leader's replies are dropped.
     stage.lose_replies(AllStorage).await;
     let lose_the_reply = async {
         stage.wait(Duration::from_millis(100)).await;
@@ -112,7 +141,9 @@ async fn misses_reply(stage: &Stage<'_>) {
     tokio::join!(biased; stage.call_aside(&mut tree, MountA, Sync(1), Err(Errno::IO)), lose_the_reply);
 
     // The append took effect although the fsync failed. The retry must not repeat it.
-    stage.call_aside(&mut tree, Client, ReadFile("/log".into()), Ok(Reply::Bytes("ab".into()))).await;
+    stage
+        .call_aside(&mut tree, Client, ReadFile("/log".into()), Ok(Reply::Bytes("ab".into())))
+        .await;
     stage.deliver_replies(AllMetadata).await;
     stage.call(&mut tree, MountA, [Write(1, 0, "c".into()), Close(1)]).await;
     stage.unmount(tree).await;
@@ -120,7 +151,8 @@ async fn misses_reply(stage: &Stage<'_>) {
 
 /// Checks that lost writes are also reported to a handle that is opened later.
 ///
-/// PostgreSQL relies on this: it writes and closes a file in one process, and opens and syncs it in another.
+/// PostgreSQL relies on this: it writes and closes a file in one process, and opens and syncs it in
+/// another.
 async fn loses_bytes(stage: &Stage<'_>) {
     let mut tree = stage.mount().await;
     stage.call(&mut tree, MountA, [WriteFile("/table".into(), "old".into())]).await;
@@ -128,7 +160,14 @@ async fn loses_bytes(stage: &Stage<'_>) {
     let success = Ok(Reply::Done);
     let io_error = Err(Errno::IO);
     for descriptor in [1, 2] {
-        stage.call_aside(&mut tree, MountA, Open(descriptor, "/table".into(), Access::UPDATE), success.clone()).await;
+        stage
+            .call_aside(
+                &mut tree,
+                MountA,
+                Open(descriptor, "/table".into(), Access::UPDATE),
+                success.clone(),
+            )
+            .await;
     }
 
     stage.inject(Crash, AllStorage).await;
@@ -155,10 +194,21 @@ async fn loses_bytes(stage: &Stage<'_>) {
 /// The write is larger than an upload's memory buffer, so it is still running at that time.
 async fn splits_write(stage: &Stage<'_>) {
     let [mut program, _] = stage.start_programs().await;
-    stage.execute(&mut program, [WriteFile("file".into(), "old".into()), Open(1, "file".into(), Access::UPDATE)]).await;
+    stage
+        .execute(
+            &mut program,
+            [WriteFile("file".into(), "old".into()), Open(1, "file".into(), Access::UPDATE)],
+        )
+        .await;
 
     stage.inject(Crash, AllStorage).await;
-    stage.expect_error(&mut program, [Write(1, 3, vec![1; 6 * STREAM_BYTES as usize].into())], Errno::IO).await;
+    stage
+        .expect_error(
+            &mut program,
+            [Write(1, 3, vec![1; 6 * STREAM_BYTES as usize].into())],
+            Errno::IO,
+        )
+        .await;
 
     stage.recover(AllStorage).await;
     stage.until_whole().await;
@@ -180,7 +230,12 @@ async fn in_full_quota(stage: &Stage<'_>) {
     stage.execute(&mut b, [append(1, "log")]).await;
     stage.expect_error(&mut b, [Write(1, 0, "7".into())], Errno::DQUOT).await;
     stage.expect_error(&mut b, [append(2, "new")], Errno::DQUOT).await;
-    stage.execute(&mut b, [WriteFile("other".into(), "abc".into()), Write(1, 0, "7".into()), Close(1)]).await;
+    stage
+        .execute(
+            &mut b,
+            [WriteFile("other".into(), "abc".into()), Write(1, 0, "7".into()), Close(1)],
+        )
+        .await;
 
     for (name, text) in [("log", "1234567"), ("other", "abc")] {
         stage.expect_text(&mut a, ReadFile(name.into()), text).await;
@@ -189,7 +244,12 @@ async fn in_full_quota(stage: &Stage<'_>) {
 
 async fn truncation_fails(stage: &Stage<'_>) {
     let [mut a, mut b] = stage.start_programs().await;
-    stage.execute(&mut a, [WriteFile("file".into(), "old".into()), Open(1, "file".into(), Access::UPDATE)]).await;
+    stage
+        .execute(
+            &mut a,
+            [WriteFile("file".into(), "old".into()), Open(1, "file".into(), Access::UPDATE)],
+        )
+        .await;
 
     stage.inject(Crash, AllMetadata).await;
     stage.expect_error(&mut a, [Truncate(1, 0)], Errno::IO).await;

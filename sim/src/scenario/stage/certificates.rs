@@ -20,8 +20,12 @@ impl Stage<'_> {
             let user = self.users[1].user;
             let joining = user.client().joining();
 
-            let late_nodes = joining.rotate(&authority.new_issuer(user.world(), joining.history().await?)?).await?;
-            require(late_nodes.is_empty(), || format!("{late_nodes:?} have not signed their certificates"))
+            let late_nodes = joining
+                .rotate(&authority.new_issuer(user.world(), joining.history().await?)?)
+                .await?;
+            require(late_nodes.is_empty(), || {
+                format!("{late_nodes:?} have not signed their certificates")
+            })
         };
 
         self.step("rotate the issuer", rotate).await;
@@ -40,7 +44,9 @@ impl Stage<'_> {
 
                 // For users, any of the cluster's issuers is enough.
                 let mut clients = self.users.iter().map(|user| user.user.client());
-                clients.all(|client| client.joining().credentials().issuer().is_some()).then_some(())
+                clients
+                    .all(|client| client.joining().credentials().issuer().is_some())
+                    .then_some(())
             };
             eventually(is_renewed).await
         };
@@ -89,7 +95,9 @@ impl Stage<'_> {
         let now = self.users[1].user.world().wall_clock.now();
         let renew = async |cluster: &mut TestCluster, node| {
             let identity = cluster.cluster.member(node)?.identity();
-            require(identity.expires() < now, || format!("the certificate of {node} has not expired"))?;
+            require(identity.expires() < now, || {
+                format!("the certificate of {node} has not expired")
+            })?;
 
             let key = public_key(&identity.chain()[0]).ok_or("the key is not Ed25519")?;
             let chain = cluster.cluster.authority.certify(&node.into(), key, now)?;

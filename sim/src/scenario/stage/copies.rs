@@ -28,10 +28,12 @@ impl ChunkCopies {
     /// Returns the replicas of each chunk in a group.
     fn of_group(group: &GroupLocations) -> impl Iterator<Item = ChunkCopies> {
         (0..).zip(&group.chunks).map(|(slot, chunk)| {
-            let mut holders: Vec<_> = group.holders.iter().filter(|holder| holder.held.has(slot)).collect();
+            let mut holders: Vec<_> =
+                group.holders.iter().filter(|holder| holder.held.has(slot)).collect();
             holders.sort_by_key(|holder| holder.node);
 
-            let verified = holders.iter().filter(|holder| holder.verified.has(slot)).map(|holder| holder.node);
+            let verified =
+                holders.iter().filter(|holder| holder.verified.has(slot)).map(|holder| holder.node);
             ChunkCopies {
                 verified: verified.collect(),
                 held: holders.iter().map(|holder| holder.node).collect(),
@@ -56,8 +58,10 @@ impl Stage<'_> {
         let mut chunks: Vec<ChunkCopies> = Vec::new();
         while (chunks.len() as u64) < chunk_count {
             let next_group = GroupIndex(u32::try_from(chunks.len())? / CHUNKS_PER_GROUP);
-            let page =
-                client.tree().locate_page(info.inode, info.blob.ok_or("the file has extents")?, next_group).await?;
+            let page = client
+                .tree()
+                .locate_page(info.inode, info.blob.ok_or("the file has extents")?, next_group)
+                .await?;
             chunks.extend(page.groups.iter().flat_map(ChunkCopies::of_group));
         }
 
@@ -66,15 +70,28 @@ impl Stage<'_> {
 
     /// Returns the blob of an uploaded file that is not empty.
     pub(super) async fn blob_of(&self, name: &str) -> Result<BlobNumber, AnyError> {
-        Ok(self.observer().tree().stat(FileName::new(name)?).await?.blob.ok_or("the file is not one blob")?)
+        Ok(self
+            .observer()
+            .tree()
+            .stat(FileName::new(name)?)
+            .await?
+            .blob
+            .ok_or("the file is not one blob")?)
     }
 
     /// Returns the replicas of the first chunk of each file.
-    pub(super) async fn locate_first(&self, files: &[FileInfo]) -> Result<Vec<ChunkCopies>, AnyError> {
+    pub(super) async fn locate_first(
+        &self,
+        files: &[FileInfo],
+    ) -> Result<Vec<ChunkCopies>, AnyError> {
         let lookups = stream::iter(files).map(async |file| {
             let blob = file.blob.ok_or("the file is not one blob")?;
             let page = self.observer().tree().locate_page(file.inode, blob, GroupIndex(0)).await?;
-            page.groups.iter().flat_map(ChunkCopies::of_group).next().ok_or_else(|| AnyError::from("the file is empty"))
+            page.groups
+                .iter()
+                .flat_map(ChunkCopies::of_group)
+                .next()
+                .ok_or_else(|| AnyError::from("the file is empty"))
         });
 
         lookups.buffered(CONCURRENCY).try_collect().await
@@ -87,7 +104,11 @@ impl Stage<'_> {
             chunks.iter().all(|chunk| chunk.held.len() >= copies).then_some(())
         };
 
-        self.step(format_args!("{name} has {copies} copies of each chunk"), eventually(has_enough_replicas)).await;
+        self.step(
+            format_args!("{name} has {copies} copies of each chunk"),
+            eventually(has_enough_replicas),
+        )
+        .await;
     }
 
     /// Returns the current version of a file.
@@ -96,7 +117,8 @@ impl Stage<'_> {
         self.step(format_args!("{name} exists"), stat).await
     }
 
-    /// Verifies every replica of a file version, and requires that `is_expected` accepts the report.
+    /// Verifies every replica of a file version, and requires that `is_expected` accepts the
+    /// report.
     ///
     /// `description` names the expected result in the trace.
     pub async fn expect_verified(
@@ -121,7 +143,8 @@ impl Stage<'_> {
     pub async fn expect_damaged(&self, name: &str, damaged: u64) {
         let file = self.present_version(name).await;
         let is_expected = |report: &VerificationReport| {
-            let CopyCounts { intact, damaged: damaged_count, missing, unchecked, .. } = report.copies();
+            let CopyCounts { intact, damaged: damaged_count, missing, unchecked, .. } =
+                report.copies();
             report.chunks > 0
                 && damaged_count == damaged
                 && intact == 3 * report.chunks - damaged
@@ -134,7 +157,12 @@ impl Stage<'_> {
     /// Waits until each chunk of a file has exactly `copies` replicas, and none on `without`.
     ///
     /// If repair has copied a chunk, all replicas of that chunk must be verified.
-    pub async fn expect_repaired(&self, name: &str, copies: usize, without: impl Into<Option<Nodes>>) {
+    pub async fn expect_repaired(
+        &self,
+        name: &str,
+        copies: usize,
+        without: impl Into<Option<Nodes>>,
+    ) {
         let without = without.into();
         let wait = async {
             let excluded_nodes = match without {
@@ -144,10 +172,12 @@ impl Stage<'_> {
 
             let is_repaired = |chunk: &ChunkCopies| {
                 let is_verified = chunk.verified.is_empty() || chunk.verified == chunk.held;
-                let uses_excluded_node = excluded_nodes.iter().any(|node| chunk.held.contains(&node.id));
+                let uses_excluded_node =
+                    excluded_nodes.iter().any(|node| chunk.held.contains(&node.id));
                 chunk.held.len() == copies && is_verified && !uses_excluded_node
             };
-            eventually(async || self.locate(name).await.ok()?.iter().all(is_repaired).then_some(())).await
+            eventually(async || self.locate(name).await.ok()?.iter().all(is_repaired).then_some(()))
+                .await
         };
 
         self.step(format_args!("{name} is repaired to {copies} copies of each chunk"), wait).await;
@@ -178,15 +208,19 @@ impl Stage<'_> {
             }
 
             let is_within_limit = files > 0 && moved_files * 100 <= files * percent_max;
-            require(is_within_limit, || format!("{moved_files} of {files} files needed a new placement"))
+            require(is_within_limit, || {
+                format!("{moved_files} of {files} files needed a new placement")
+            })
         };
 
-        self.step(format_args!("files below {prefix} are where they were placed first"), check).await;
+        self.step(format_args!("files below {prefix} are where they were placed first"), check)
+            .await;
     }
 
     /// Uploads files one after the other, and checks how long each upload takes.
     ///
-    /// An upload may take `normal_limit` if it keeps its first placement, and `failover_limit` if it needs a new one. At least one upload must keep its first placement.
+    /// An upload may take `normal_limit` if it keeps its first placement, and `failover_limit` if
+    /// it needs a new one. At least one upload must keep its first placement.
     pub async fn upload_one_by_one(
         &self,
         prefix: &str,
@@ -200,7 +234,10 @@ impl Stage<'_> {
             for number in 0..count {
                 let name = format!("{prefix}/{number}");
                 let start = Instant::now();
-                let result = self.user.upload(&FileName::new(name.as_str())?, bytes, UploadMode::Plain).await?;
+                let result = self
+                    .user
+                    .upload(&FileName::new(name.as_str())?, bytes, UploadMode::Plain)
+                    .await?;
                 let elapsed = start.elapsed();
                 require(result.outcome == Outcome::Done, || result.message)?;
 

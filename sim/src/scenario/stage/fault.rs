@@ -24,14 +24,21 @@ const SPARE_FILE_DELAY: Duration = Duration::from_secs(10);
 impl Stage<'_> {
     /// Injects a fault into the selected nodes, and returns them.
     ///
-    /// A single node is returned by its id, so that later steps affect the same node even if its role changes.
+    /// A single node is returned by its id, so that later steps affect the same node even if its
+    /// role changes.
     pub async fn inject(&self, kind: FaultKind, nodes: Nodes) -> Nodes {
-        self.change(kind.name(), nodes, async |cluster, node| cluster.inject(Fault::new(kind, node)).await).await
+        self.change(kind.name(), nodes, async |cluster, node| {
+            cluster.inject(Fault::new(kind, node)).await
+        })
+        .await
     }
 
     /// Gives each of these nodes a link with this many kbit/s, until all faults are undone.
     pub async fn narrow_link(&self, nodes: Nodes, kilobits: u64) -> Nodes {
-        self.change("narrow the link of", nodes, async |cluster, node| cluster.narrow_link(node, kilobits)).await
+        self.change("narrow the link of", nodes, async |cluster, node| {
+            cluster.narrow_link(node, kilobits)
+        })
+        .await
     }
 
     /// Lets these nodes run only for a tenth of each `period`, until all faults are undone.
@@ -93,7 +100,8 @@ impl Stage<'_> {
     /// Undoes one kind of fault on these nodes. Their other faults stay.
     pub async fn undo(&self, kind: FaultKind, nodes: Nodes) {
         let verb = format!("undo {} on", kind.name());
-        self.change(&verb, nodes, async |cluster, node| cluster.undo(Fault::new(kind, node)).await).await;
+        self.change(&verb, nodes, async |cluster, node| cluster.undo(Fault::new(kind, node)).await)
+            .await;
     }
 
     /// Makes a stopped metadata node the only member of a recovered metadata cluster.
@@ -131,7 +139,10 @@ impl Stage<'_> {
     ///
     /// The process uses the data that [`Stage::snapshot`] saved.
     pub async fn start_clone(&self, node: Nodes) {
-        self.change("start a clone of", node, async |cluster, node| cluster.start_clone(node).await).await;
+        self.change("start a clone of", node, async |cluster, node| {
+            cluster.start_clone(node).await
+        })
+        .await;
     }
 
     /// Disables hole punching on the file systems of these nodes.
@@ -173,7 +184,8 @@ impl Stage<'_> {
     pub async fn limit_root(&self, bytes: Option<u64>) {
         let tree = self.observer().tree();
         let quota = Quota { bytes, files: None };
-        let set = async { Ok(tree.set_quota(FileTarget::Inode(InodeId::ROOT), quota).await.map(drop)?) };
+        let set =
+            async { Ok(tree.set_quota(FileTarget::Inode(InodeId::ROOT), quota).await.map(drop)?) };
         self.step(format_args!("limit the root to {bytes:?} bytes"), set).await;
     }
 
@@ -229,7 +241,9 @@ impl Stage<'_> {
             let start = Instant::now();
             let initial_bytes = network.delivered_bytes(from, to);
             while network.delivered_bytes(from, to) < initial_bytes + bytes {
-                require(start.elapsed() < SETTLE_TIMEOUT, || format!("not within {SETTLE_TIMEOUT:?}"))?;
+                require(start.elapsed() < SETTLE_TIMEOUT, || {
+                    format!("not within {SETTLE_TIMEOUT:?}")
+                })?;
                 sleep(COUNT_INTERVAL).await;
             }
             Ok(())

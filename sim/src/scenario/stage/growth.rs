@@ -25,7 +25,11 @@ impl Stage<'_> {
     pub async fn found_with_one_disk(&self) {
         let join_and_start = async {
             let world = self.user.user.world();
-            let invitation = self.observer().joining().invite(InvitedRole::Storage, 1, Duration::from_secs(60)).await?;
+            let invitation = self
+                .observer()
+                .joining()
+                .invite(InvitedRole::Storage, 1, Duration::from_secs(60))
+                .await?;
 
             let joiner = invitation.client(world, ClientSettings::default())?;
             joiner
@@ -41,7 +45,8 @@ impl Stage<'_> {
 
     /// Starts the other storage nodes one by one during uploads, all of which must succeed.
     ///
-    /// Then waits until all files are fully replicated. This has to be a single step, because the invariants that are checked between steps require two replicas of every file.
+    /// Then waits until all files are fully replicated. This has to be a single step, because the
+    /// invariants that are checked between steps require two replicas of every file.
     pub async fn grow_during_uploads(&self) {
         let is_grown = Cell::new(false);
         let write = async |size: u64| -> Verdict {
@@ -52,7 +57,9 @@ impl Stage<'_> {
 
                 let name = FileName::new(format!("{size}/{number}"))?;
                 let outcome = self.user.upload(&name, size, UploadMode::Plain).await?.outcome;
-                require(outcome == Outcome::Done, || format!("the upload of {name} has ended with {outcome:?}"))?;
+                require(outcome == Outcome::Done, || {
+                    format!("the upload of {name} has ended with {outcome:?}")
+                })?;
             }
             Ok(())
         };
@@ -78,6 +85,9 @@ impl Stage<'_> {
     async fn start_storage_node(&self, index: usize) -> Verdict {
         self.cluster().cluster.storage[index].start().await?;
         let admin = self.observer().admin();
-        eventually(async || (admin.status().await.ok()?.storage_alive as usize > index).then_some(())).await
+        eventually(async || {
+            (admin.status().await.ok()?.storage_alive as usize > index).then_some(())
+        })
+        .await
     }
 }

@@ -17,8 +17,9 @@ impl Stage<'_> {
     ///
     /// The old metadata runs for `time` before the recovery on `node`.
     pub async fn restore_old_metadata(&self, node: Nodes, time: Duration) {
-        let restore =
-            async |cluster: &mut _, node| operator::restore_old_metadata(cluster, self.users[1], node, time, 1).await;
+        let restore = async |cluster: &mut _, node| {
+            operator::restore_old_metadata(cluster, self.users[1], node, time, 1).await
+        };
         self.change("put old metadata back, and recover it on", node, restore).await;
     }
 
@@ -49,14 +50,16 @@ impl Stage<'_> {
 
     /// Returns a backup of the metadata.
     pub async fn read_backup(&self) -> Vec<u8> {
-        self.step("read a backup", async { Ok(operator::read_backup(self.observer()).await?) }).await
+        self.step("read a backup", async { Ok(operator::read_backup(self.observer()).await?) })
+            .await
     }
 
     /// Wipes all metadata disks, and recovers a backup on `node`.
     pub async fn recover_backup(&self, node: Nodes, backup: &[u8]) {
         let recover = async |cluster: &mut TestCluster, node| {
             let stored_chunks = cluster.stored_chunks()?;
-            operator::replace_metadata(cluster, self.users[1], node, Some(backup), &stored_chunks).await
+            operator::replace_metadata(cluster, self.users[1], node, Some(backup), &stored_chunks)
+                .await
         };
 
         self.change("recover a backup on", node, recover).await;
@@ -64,7 +67,8 @@ impl Stage<'_> {
 
     /// Checks that a recovery on `node` admits neither a removed user nor an unknown key.
     ///
-    /// User 3 is removed after the backup, and the backup does not know the key of user 4. The cluster must refuse both.
+    /// User 3 is removed after the backup, and the backup does not know the key of user 4. The
+    /// cluster must refuse both.
     pub async fn recover_past_a_removal(&self, node: Nodes) {
         let recover = async |cluster: &mut TestCluster, node| {
             let admin = self.users[1].user;
@@ -77,7 +81,8 @@ impl Stage<'_> {
             let backup = operator::read_backup(admin.client()).await?;
             unknown_user.ask(&ShowTime {}).await.map_err(|rejection| rejection.error)?;
 
-            // Remove user 3, and wait until the heartbeats have carried the removal to the storage nodes.
+            // Remove user 3, and wait until the heartbeats have carried the removal to the storage
+            // nodes.
             admin.client().users().remove("user-3").await?;
             sleep(3 * admin.client().admin().settings().await?.heartbeat_interval()).await;
 
@@ -87,13 +92,17 @@ impl Stage<'_> {
                 cluster.inject(Fault::new(FaultKind::PowerCut, storage)).await?;
             }
             cluster.inject(Fault::new(FaultKind::EmptyDisk, node)).await?;
-            cluster.recover_metadata(node, operator::backup_file(cluster, node, &backup)?, admin).await?;
+            cluster
+                .recover_metadata(node, operator::backup_file(cluster, node, &backup)?, admin)
+                .await?;
             cluster.recover(node).await?;
 
             // Check twice: before and after the storage nodes start.
             for _ in 0..2 {
                 admin.client().admin().status().await?;
-                for (user, name) in [(removed_user, "a removed user"), (unknown_user, "an unknown key")] {
+                for (user, name) in
+                    [(removed_user, "a removed user"), (unknown_user, "an unknown key")]
+                {
                     self.users[1].shared.tally.checked(REVOKED_USERS_STAY_OUT, 1);
                     if user.ask(&ShowTime {}).await.is_ok() {
                         let detail = format!("the recovered cluster serves {name}");
@@ -123,7 +132,9 @@ impl Stage<'_> {
     pub async fn expect_metric(&self, node: Nodes, line: &str) {
         let has_line = async |cluster: &mut TestCluster, node| {
             let metrics = cluster.cluster.member(node)?.metrics().await;
-            require(metrics.lines().any(|metric| metric == line), || format!("the metrics lack {line}"))
+            require(metrics.lines().any(|metric| metric == line), || {
+                format!("the metrics lack {line}")
+            })
         };
 
         self.change("read the metrics of", node, has_line).await;

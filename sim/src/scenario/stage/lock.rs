@@ -29,7 +29,12 @@ impl<'s> Stage<'s> {
     }
 
     /// Makes calls until one fails, and requires that one does fail with `error`.
-    pub async fn expect_error(&self, program: &mut Program<'s>, calls: impl IntoIterator<Item = Call>, error: Errno) {
+    pub async fn expect_error(
+        &self,
+        program: &mut Program<'s>,
+        calls: impl IntoIterator<Item = Call>,
+        error: Errno,
+    ) {
         let check = async {
             for call in calls {
                 if let Err(actual_error) = program.call(call.clone()).await {
@@ -53,7 +58,12 @@ impl<'s> Stage<'s> {
     }
 
     /// Requires that `path` names the file that the program has open as `descriptor`.
-    pub async fn expect_same_file(&self, program: &mut Program<'s>, path: &str, descriptor: Descriptor) {
+    pub async fn expect_same_file(
+        &self,
+        program: &mut Program<'s>,
+        path: &str,
+        descriptor: Descriptor,
+    ) {
         let check = async {
             let result = program.call(Call::Identify(path.to_owned())).await;
             require(result == program.inode(descriptor).map(Reply::Inode), || format!("{result:?}"))
@@ -68,7 +78,13 @@ impl<'s> Stage<'s> {
     }
 
     /// Asks for a lock, which must fail with this error.
-    pub async fn fail_to_lock(&self, program: &Program<'s>, descriptor: Descriptor, call: &LockCall, error: Errno) {
+    pub async fn fail_to_lock(
+        &self,
+        program: &Program<'s>,
+        descriptor: Descriptor,
+        call: &LockCall,
+        error: Errno,
+    ) {
         self.expect_lock(program, descriptor, call, Err(error)).await;
     }
 
@@ -89,7 +105,12 @@ impl<'s> Stage<'s> {
     }
 
     /// Takes or releases a lock, which must cost one request to the leader.
-    pub async fn lock_with_one_request(&self, program: &Program<'s>, descriptor: Descriptor, call: &LockCall) {
+    pub async fn lock_with_one_request(
+        &self,
+        program: &Program<'s>,
+        descriptor: Descriptor,
+        call: &LockCall,
+    ) {
         let check = async {
             let leader = self.find(Nodes::Leader).await?[0];
             let earlier_requests = self.client_requests(leader).await?;
@@ -104,7 +125,10 @@ impl<'s> Stage<'s> {
 
     /// Counts the client requests that a metadata node has served, except a mount's periodic ones.
     async fn client_requests(&self, node: NodeName) -> Result<u64, AnyError> {
-        self.count_requests(node, |line| !line.contains("renew_session") && !line.contains("find_unchanged")).await
+        self.count_requests(node, |line| {
+            !line.contains("renew_session") && !line.contains("find_unchanged")
+        })
+        .await
     }
 
     /// Locks and unlocks a file, and requires that a late duplicate of the lock request is refused.
@@ -116,13 +140,22 @@ impl<'s> Stage<'s> {
             let inode = user.client().tree().stat(FileName::new(name)?).await?.inode;
             let session = user.client().sessions().open("late").await?.id();
 
-            let lock = Lock { kind: LockKind::Flock, mode: LockMode::Exclusive, range: Lock::WHOLE_FILE, process: 1 };
+            let lock = Lock {
+                kind: LockKind::Flock,
+                mode: LockMode::Exclusive,
+                range: Lock::WHOLE_FILE,
+                process: 1,
+            };
             let lock_request = SetClaim { session, inode, number: 1, locks: Some(vec![lock]) };
             let unlock_request = SetClaim { number: 2, locks: None, ..lock_request };
 
-            for (request, should_succeed) in [(&lock_request, true), (&unlock_request, true), (&lock_request, false)] {
+            for (request, should_succeed) in
+                [(&lock_request, true), (&unlock_request, true), (&lock_request, false)]
+            {
                 let outcome = user.call_at(&leader, request).await?;
-                require((outcome != ClaimOutcome::Conflict) == should_succeed, || format!("{request:?}: {outcome:?}"))?;
+                require((outcome != ClaimOutcome::Conflict) == should_succeed, || {
+                    format!("{request:?}: {outcome:?}")
+                })?;
             }
             Ok(())
         };
@@ -132,15 +165,20 @@ impl<'s> Stage<'s> {
 
     /// Returns the ids of all sessions.
     pub async fn sessions(&self) -> Vec<SessionId> {
-        let list = async { Ok(self.observer().sessions().list().await?.iter().map(|session| session.id).collect()) };
+        let list = async {
+            Ok(self.observer().sessions().list().await?.iter().map(|session| session.id).collect())
+        };
         self.step("list the sessions", list).await
     }
 
     /// Requires that none of these sessions is listed any more.
     pub async fn expect_expired(&self, sessions: &[SessionId]) {
         let live_sessions = self.sessions().await;
-        let check =
-            async { require(!live_sessions.iter().any(|id| sessions.contains(id)), || format!("{live_sessions:?}")) };
+        let check = async {
+            require(!live_sessions.iter().any(|id| sessions.contains(id)), || {
+                format!("{live_sessions:?}")
+            })
+        };
         self.step(format_args!("{sessions:?} have expired"), check).await;
     }
 
@@ -148,7 +186,12 @@ impl<'s> Stage<'s> {
     pub async fn expect_free(&self, name: &str) {
         let check = async {
             let inode = self.observer().tree().stat(FileName::new(name)?).await?.inode;
-            let lock = Lock { kind: LockKind::Record, mode: LockMode::Exclusive, range: Lock::WHOLE_FILE, process: 1 };
+            let lock = Lock {
+                kind: LockKind::Record,
+                mode: LockMode::Exclusive,
+                range: Lock::WHOLE_FILE,
+                process: 1,
+            };
             let request = FindConflict { session: None, inode, lock, waits: false };
 
             let conflict = self.observer().sessions().find_conflict(&request).await?;

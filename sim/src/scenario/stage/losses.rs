@@ -15,7 +15,8 @@ impl Stage<'_> {
 
     /// Undoes all [`Stage::flip_bit`] on these nodes.
     pub async fn restore_bits(&self, nodes: Nodes) {
-        self.change("restore the bits of", nodes, async |cluster, node| cluster.restore_bits(node)).await;
+        self.change("restore the bits of", nodes, async |cluster, node| cluster.restore_bits(node))
+            .await;
     }
 
     /// Waits until `status` counts this many unavailable chunks.
@@ -30,10 +31,18 @@ impl Stage<'_> {
             .await?;
 
             let mut files = Vec::new();
-            let fsck_count = self.observer().admin().count_copies(None, |file| files.push(file)).await?.unavailable;
+            let fsck_count = self
+                .observer()
+                .admin()
+                .count_copies(None, |file| files.push(file))
+                .await?
+                .unavailable;
             files.retain(|file| file.totals.unavailable > 0);
-            let are_named = files.iter().map(|file| file.name.to_string()).eq(names.iter().copied());
-            require(fsck_count == chunks && are_named, || format!("fsck counts {fsck_count} in {files:?}"))
+            let are_named =
+                files.iter().map(|file| file.name.to_string()).eq(names.iter().copied());
+            require(fsck_count == chunks && are_named, || {
+                format!("fsck counts {fsck_count} in {files:?}")
+            })
         };
 
         self.step(format_args!("{chunks} chunks of {names:?} are unavailable"), check).await;
@@ -44,8 +53,11 @@ impl Stage<'_> {
         let check = async {
             let blob = self.blob_of(name).await?;
             let index = ChunkIndex(chunk);
-            let explanation =
-                self.observer().admin().explain(vec![ExplainChunks { blob, first: index, last: index }]).await?;
+            let explanation = self
+                .observer()
+                .admin()
+                .explain(vec![ExplainChunks { blob, first: index, last: index }])
+                .await?;
 
             let is_bad = explanation.as_ref().is_some_and(|explanation| {
                 (explanation.live, explanation.waits, explanation.nodes[0].0)
@@ -61,10 +73,12 @@ impl Stage<'_> {
     pub async fn expect_unchecked(&self, ids: &[u64]) {
         let are_listed = async || {
             let nodes = self.observer().admin().nodes().await.ok()?.storage;
-            let unchecked = nodes.iter().filter(|node| node.load.is_none_or(|load| load.is_unchecked));
+            let unchecked =
+                nodes.iter().filter(|node| node.load.is_none_or(|load| load.is_unchecked));
             unchecked.map(|node| node.address.node.0).eq(ids.iter().copied()).then_some(())
         };
 
-        self.step(format_args!("the storage nodes {ids:?} are unchecked"), eventually(are_listed)).await;
+        self.step(format_args!("the storage nodes {ids:?} are unchecked"), eventually(are_listed))
+            .await;
     }
 }

@@ -39,8 +39,11 @@ impl Stage<'_> {
         sleep(Duration::from_millis(100)).await;
         let metrics = self.cluster().cluster.member(node)?.metrics().await;
 
-        let lines = metrics.lines().filter(|line| line.starts_with("dfs_requests_total{service=\"namespace\""));
-        let counts = lines.filter(|line| is_included(line)).filter_map(|line| line.rsplit(' ').next());
+        let lines = metrics
+            .lines()
+            .filter(|line| line.starts_with("dfs_requests_total{service=\"namespace\""));
+        let counts =
+            lines.filter(|line| is_included(line)).filter_map(|line| line.rsplit(' ').next());
         Ok(counts.map(str::parse::<u64>).sum::<Result<_, _>>()?)
     }
 
@@ -49,9 +52,11 @@ impl Stage<'_> {
     /// Counts the successful requests if `is_done` is true, and the unsuccessful ones otherwise.
     pub async fn expect_requests(&self, method: &str, is_done: bool, range: RangeInclusive<u64>) {
         let check = async {
-            let is_included =
-                |line: &str| line.contains(&format!("=\"{method}\"")) && line.contains("=\"done\"") == is_done;
-            let requests = self.count_requests(self.find(Nodes::Leader).await?[0], is_included).await?;
+            let is_included = |line: &str| {
+                line.contains(&format!("=\"{method}\"")) && line.contains("=\"done\"") == is_done
+            };
+            let requests =
+                self.count_requests(self.find(Nodes::Leader).await?[0], is_included).await?;
             require(range.contains(&requests), || format!("it has served {requests}"))
         };
 
@@ -60,40 +65,66 @@ impl Stage<'_> {
 
     /// Waits until the leader reports that these storage nodes have the state `health`.
     pub async fn expect_health(&self, nodes: Nodes, health: Health) {
-        self.expect_reported(format_args!("{nodes:?} is {health:?}"), nodes, |node| node.health == health).await;
+        self.expect_reported(format_args!("{nodes:?} is {health:?}"), nodes, |node| {
+            node.health == health
+        })
+        .await;
     }
 
-    /// Waits until the leader reports these storage nodes as slow, or as not slow if `slow` is false.
+    /// Waits until the leader reports these storage nodes as slow, or as not slow if `slow` is
+    /// false.
     pub async fn expect_slow(&self, nodes: Nodes, slow: bool) {
-        self.expect_reported(format_args!("{nodes:?} is slow: {slow}"), nodes, |node| node.slow == slow).await;
+        self.expect_reported(format_args!("{nodes:?} is slow: {slow}"), nodes, |node| {
+            node.slow == slow
+        })
+        .await;
     }
 
     /// Waits until each of these storage nodes has this many chunks.
     pub async fn expect_stored(&self, nodes: Nodes, chunks: u64) {
-        let is_expected = |node: &StorageNodeInfo| node.load.is_some_and(|load| load.chunk_count == chunks);
-        self.expect_reported(format_args!("{nodes:?} has {chunks} chunks"), nodes, is_expected).await;
+        let is_expected =
+            |node: &StorageNodeInfo| node.load.is_some_and(|load| load.chunk_count == chunks);
+        self.expect_reported(format_args!("{nodes:?} has {chunks} chunks"), nodes, is_expected)
+            .await;
     }
 
     /// Waits until the chunks of each of these storage nodes take this many bytes.
     pub async fn expect_chunk_bytes(&self, nodes: Nodes, bytes: Range<u64>) {
-        let is_expected = |node: &StorageNodeInfo| node.load.is_some_and(|load| bytes.contains(&load.chunk_bytes));
-        self.expect_reported(format_args!("{nodes:?} has {bytes:?} bytes of chunks"), nodes, is_expected).await;
+        let is_expected = |node: &StorageNodeInfo| {
+            node.load.is_some_and(|load| bytes.contains(&load.chunk_bytes))
+        };
+        self.expect_reported(
+            format_args!("{nodes:?} has {bytes:?} bytes of chunks"),
+            nodes,
+            is_expected,
+        )
+        .await;
     }
 
     /// Waits until each of these storage nodes reports this many chunks from another history.
     pub async fn expect_quarantined(&self, nodes: Nodes, chunks: u64) {
-        let is_expected = |node: &StorageNodeInfo| node.load.is_some_and(|load| load.unknown_chunks == chunks);
-        self.expect_reported(format_args!("{nodes:?} has {chunks} unknown chunks"), nodes, is_expected).await;
+        let is_expected =
+            |node: &StorageNodeInfo| node.load.is_some_and(|load| load.unknown_chunks == chunks);
+        self.expect_reported(
+            format_args!("{nodes:?} has {chunks} unknown chunks"),
+            nodes,
+            is_expected,
+        )
+        .await;
     }
 
     /// Waits until the disks of these storage nodes have no segment files.
     pub async fn expect_no_segments(&self, nodes: Nodes) {
         let wait = async {
             for node in self.find(nodes).await? {
-                let has_no_segments =
-                    |disk: &SimDisk| disk.mount().list("segments").is_ok_and(|files| files.is_empty());
+                let has_no_segments = |disk: &SimDisk| {
+                    disk.mount().list("segments").is_ok_and(|files| files.is_empty())
+                };
                 eventually(async || {
-                    self.cluster().machine(node).is_ok_and(|node| has_no_segments(node.disk())).then_some(())
+                    self.cluster()
+                        .machine(node)
+                        .is_ok_and(|node| has_no_segments(node.disk()))
+                        .then_some(())
                 })
                 .await?;
             }
@@ -112,7 +143,8 @@ impl Stage<'_> {
     ) {
         let wait = async {
             for node in self.find(nodes).await? {
-                eventually(async || is_expected(&self.report_of(node).await?).then_some(())).await?;
+                eventually(async || is_expected(&self.report_of(node).await?).then_some(()))
+                    .await?;
             }
             Ok(())
         };
@@ -130,7 +162,9 @@ impl Stage<'_> {
             while start.elapsed() < time {
                 for node in &nodes {
                     let health = self.report_of(*node).await.map(|node| node.health);
-                    require(health.is_none_or(|health| healths.contains(&health)), || format!("{node} is {health:?}"))?;
+                    require(health.is_none_or(|health| healths.contains(&health)), || {
+                        format!("{node} is {health:?}")
+                    })?;
                 }
                 sleep(WATCH_INTERVAL).await;
             }
@@ -148,16 +182,20 @@ impl Stage<'_> {
 
     /// Waits until a metadata node other than `former` is the leader.
     pub async fn expect_other_leader(&self, former: Nodes) {
-        let has_new_leader =
-            async || self.current_leader().await.filter(|leader| Nodes::from(*leader) != former).map(drop);
-        self.step(format_args!("another node leads than {former:?}"), eventually(has_new_leader)).await;
+        let has_new_leader = async || {
+            self.current_leader().await.filter(|leader| Nodes::from(*leader) != former).map(drop)
+        };
+        self.step(format_args!("another node leads than {former:?}"), eventually(has_new_leader))
+            .await;
     }
 
     /// Requires that the cluster settings have these values.
     pub async fn expect_settings(&self, values: &[(SettingKey, u64)]) {
         let check = async {
             let settings = self.observer().admin().settings().await?;
-            require(values.iter().all(|(key, value)| settings.get(*key) == *value), || format!("{settings:?}"))
+            require(values.iter().all(|(key, value)| settings.get(*key) == *value), || {
+                format!("{settings:?}")
+            })
         };
 
         self.step(format_args!("the settings are {values:?}"), check).await;
@@ -166,7 +204,11 @@ impl Stage<'_> {
     /// Waits until `is_expected` accepts the cluster summary.
     ///
     /// `description` names the condition in the trace.
-    pub async fn expect_status(&self, description: &str, is_expected: impl Fn(&ClusterSummary) -> bool) {
+    pub async fn expect_status(
+        &self,
+        description: &str,
+        is_expected: impl Fn(&ClusterSummary) -> bool,
+    ) {
         let summary = async || self.summary().await.ok().filter(&is_expected).map(drop);
         self.step(description, eventually(summary)).await;
     }
@@ -193,13 +235,17 @@ impl Stage<'_> {
 
     /// Returns the summary of the cluster.
     pub(super) async fn summary(&self) -> Result<ClusterSummary, AnyError> {
-        let timeout_error = |_| Failure::correctness(STEPS_SUCCEED, format!("no summary within {SUMMARY_WAIT:?}"));
-        Ok(timeout(SUMMARY_WAIT, self.observer().admin().status()).await.map_err(timeout_error)??)
+        let timeout_error =
+            |_| Failure::correctness(STEPS_SUCCEED, format!("no summary within {SUMMARY_WAIT:?}"));
+        Ok(timeout(SUMMARY_WAIT, self.observer().admin().status())
+            .await
+            .map_err(timeout_error)??)
     }
 
     /// Changes files until the leader has purged log entries that `follower` still lacks.
     ///
-    /// The follower then needs a Raft snapshot. The number of changes depends on the size of the last snapshot.
+    /// The follower then needs a Raft snapshot. The number of changes depends on the size of the
+    /// last snapshot.
     pub async fn cut_log(&self, follower: Nodes) {
         let cut = async {
             let follower = self.find(follower).await?[0];
@@ -237,17 +283,22 @@ impl Stage<'_> {
         self.step(format_args!("logs have at most {entries_max} entries"), check).await;
     }
 
-    /// Requires that the leader's log has one entry for each request, however often the request was sent.
+    /// Requires that the leader's log has one entry for each request, however often the request was
+    /// sent.
     pub async fn expect_one_entry_per_request(&self) {
         let check = async {
             let leader = self.find(Nodes::Leader).await?[0];
-            let entries = inspect::command_entries(&self.cluster().machine(leader)?.disk().durable(), 0)?;
+            let entries =
+                inspect::command_entries(&self.cluster().machine(leader)?.disk().durable(), 0)?;
 
             let mut requests = BTreeSet::new();
             // Skip the commands that the leader proposes itself, because it may repeat them.
-            let is_internal = |command: &Command| matches!(command, Command::Tick(_) | Command::RecordKeyUse(_));
+            let is_internal =
+                |command: &Command| matches!(command, Command::Tick(_) | Command::RecordKeyUse(_));
             for entry in entries.iter().filter(|entry| !is_internal(&entry.command)) {
-                require(requests.insert(entry.request_digest()), || format!("the log has twice: {entry}"))?;
+                require(requests.insert(entry.request_digest()), || {
+                    format!("the log has twice: {entry}")
+                })?;
             }
             Ok(())
         };
@@ -268,7 +319,8 @@ impl Stage<'_> {
     /// Requires that a metadata node has kept the log with this number, and thus its vote.
     pub async fn expect_log_number(&self, node: Nodes, number: u64) {
         let current_number = self.log_number(node).await;
-        let check = async { require(current_number == number, || format!("{node:?} has begun a new log")) };
+        let check =
+            async { require(current_number == number, || format!("{node:?} has begun a new log")) };
         self.step(format_args!("{node:?} has kept its log"), check).await;
     }
 
@@ -276,7 +328,8 @@ impl Stage<'_> {
     pub async fn expect_new_log(&self, node: Nodes, number: u64) {
         let wait = async {
             let name = self.find(node).await?[0];
-            eventually(async || self.log(name, u64::MAX).filter(|log| log.log != number).map(drop)).await
+            eventually(async || self.log(name, u64::MAX).filter(|log| log.log != number).map(drop))
+                .await
         };
 
         self.step(format_args!("{node:?} begins a new log"), wait).await;

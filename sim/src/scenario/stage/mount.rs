@@ -1,7 +1,9 @@
 //! Steps of programs that use two mounts and the plain client on one tree.
 
 use super::{Stage, require};
-use crate::workload::mount::{Call, Descriptor, Interface, Program, Reply, SharedTree, change_one_file};
+use crate::workload::mount::{
+    Call, Descriptor, Interface, Program, Reply, SharedTree, change_one_file,
+};
 use dfs_client::{FileName, InodeId};
 use dfs_core::wire::metadata::{BucketChange, CreateBucket, KeySelection, Quota, Versioning};
 use dfs_mount::{AttributeRequest, Errno};
@@ -13,7 +15,12 @@ impl<'s> Stage<'s> {
     }
 
     /// Makes calls one after the other, and checks each result against the model.
-    pub async fn call(&self, tree: &mut SharedTree<'s>, interface: Interface, calls: impl IntoIterator<Item = Call>) {
+    pub async fn call(
+        &self,
+        tree: &mut SharedTree<'s>,
+        interface: Interface,
+        calls: impl IntoIterator<Item = Call>,
+    ) {
         for call in calls {
             self.step(format!("{interface:?}: {call}"), tree.call(interface, call)).await;
         }
@@ -27,7 +34,8 @@ impl<'s> Stage<'s> {
         call: Call,
         expected: Result<Reply, Errno>,
     ) {
-        self.step(format!("{interface:?}: {call}"), tree.call_aside(interface, call, expected)).await;
+        self.step(format!("{interface:?}: {call}"), tree.call_aside(interface, call, expected))
+            .await;
     }
 
     /// Makes this many random calls.
@@ -72,7 +80,8 @@ impl<'s> Stage<'s> {
 
     /// Sets the quota of the directory that programs have mounted.
     pub async fn limit_programs(&self, quota: Quota) {
-        let set = async { Ok(self.observer().tree().set_quota(FileName::new("shared")?, quota).await?) };
+        let set =
+            async { Ok(self.observer().tree().set_quota(FileName::new("shared")?, quota).await?) };
         self.step(format_args!("set {quota:?}"), set).await;
     }
 
@@ -107,7 +116,8 @@ impl<'s> Stage<'s> {
                 after: String::new(),
                 limit: 100,
             };
-            let actual_count = self.observer().objects().list_versions(keys, None).await?.items.len();
+            let actual_count =
+                self.observer().objects().list_versions(keys, None).await?.items.len();
             require(actual_count == count, || format!("{actual_count} versions"))
         };
 

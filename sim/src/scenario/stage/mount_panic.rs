@@ -24,7 +24,13 @@ impl<'s> Stage<'s> {
 
     /// Makes a restartable task of the program's mount panic, and requires that it restarts.
     pub async fn restart_in_mount(&self, program: &Program<'s>, task: TaskName) {
-        let restarts = || scope_of(program).task_statistics().restarts.get(&task).map_or(0, |restarts| restarts.count);
+        let restarts = || {
+            scope_of(program)
+                .task_statistics()
+                .restarts
+                .get(&task)
+                .map_or(0, |restarts| restarts.count)
+        };
         let earlier_restarts = restarts();
         self.panic_in_mount(program, task).await;
 
@@ -37,15 +43,18 @@ impl<'s> Stage<'s> {
 
     /// Waits until the program's mount has failed.
     pub async fn until_mount_fails(&self, program: &Program<'s>) {
-        self.step("the mount fails", eventually(async || program.files().has_failed().then_some(()))).await;
+        self.step(
+            "the mount fails",
+            eventually(async || program.files().has_failed().then_some(())),
+        )
+        .await;
     }
 
     /// Stops the program's mount, as its process does. The mount must report the panic of `cause`.
     pub async fn stop_failed_mount(&self, program: &Program<'s>, cause: TaskName) {
         let stop = async {
             let outcome = eventually(async || Some(program.files().stop().await)).await?;
-            let names_cause =
-                matches!(outcome, Err(MountError::Failed(TaskFailure::Panicked { task, .. })) if task == cause);
+            let names_cause = matches!(outcome, Err(MountError::Failed(TaskFailure::Panicked { task, .. })) if task == cause);
             require(names_cause, || format!("{outcome:?}"))
         };
 

@@ -20,7 +20,8 @@ pub enum Nodes {
     Follower,
     /// A storage node that holds a replica of a chunk.
     ///
-    /// The fields are the file name, the chunk index, and the node's position among the chunk's holders, sorted by id.
+    /// The fields are the file name, the chunk index, and the node's position among the chunk's
+    /// holders, sorted by id.
     Holder(&'static str, usize, usize),
     /// The storage node with the lowest id that has no chunk of this file.
     NonHolder(&'static str),
@@ -46,7 +47,8 @@ impl Stage<'_> {
     /// Resolves a selection to node names. Fails if no node matches.
     pub(super) async fn find(&self, nodes: Nodes) -> Result<Vec<NodeName>, AnyError> {
         let all_nodes = self.cluster().cluster.names();
-        let with_role = |role: Role| all_nodes.iter().copied().filter(move |node| node.role == role);
+        let with_role =
+            |role: Role| all_nodes.iter().copied().filter(move |node| node.role == role);
 
         let names = match nodes {
             Nodes::User(id) => vec![NodeName { role: Role::Client, id: NodeId(id) }],
@@ -54,7 +56,11 @@ impl Stage<'_> {
             Nodes::Storage(id) => vec![NodeName::storage(NodeId(id))],
             Nodes::Host(host) => {
                 let cluster = self.cluster();
-                let members = cluster.cluster.storage.iter().filter(|member| member.host() == host.to_string());
+                let members = cluster
+                    .cluster
+                    .storage
+                    .iter()
+                    .filter(|member| member.host() == host.to_string());
                 members.map(Member::name).collect()
             }
             Nodes::Leader => vec![eventually(async || self.current_leader().await).await?],
@@ -69,7 +75,8 @@ impl Stage<'_> {
             }
             Nodes::NonHolder(name) => {
                 let chunks = self.locate(name).await?;
-                let is_holder = |node: &NodeName| chunks.iter().any(|chunk| chunk.held.contains(&node.id));
+                let is_holder =
+                    |node: &NodeName| chunks.iter().any(|chunk| chunk.held.contains(&node.id));
                 with_role(Role::Storage).filter(|node| !is_holder(node)).take(1).collect()
             }
             Nodes::AllMetadata => with_role(Role::Metadata).collect(),

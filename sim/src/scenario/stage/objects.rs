@@ -9,7 +9,8 @@ use crate::workload::work_gate::WorkGate;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The pause between an S3 user's requests. It is short, because idle time is also costly to simulate.
+/// The pause between an S3 user's requests. It is short, because idle time is also costly to
+/// simulate.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The time that a new leader needs for one pass over the lifecycle rules.
@@ -44,12 +45,16 @@ impl<'s> Stage<'s> {
             let mut random = self.cluster().fork_random();
             let run = async {
                 let mut interfaces = SimulatedInterfaces::new(admin, &gateway, place).await?;
-                let outcome = matrix::run(&mut interfaces, place, rounds, |count| random.index(count)).await;
+                let outcome =
+                    matrix::run(&mut interfaces, place, rounds, |count| random.index(count)).await;
                 require(outcome.is_ok(), || outcome.unwrap_err())
             };
 
-            self.step(format_args!("all doors agree in {}", place.directory()), admin.process().run(Box::pin(run)))
-                .await;
+            self.step(
+                format_args!("all doors agree in {}", place.directory()),
+                admin.process().run(Box::pin(run)),
+            )
+            .await;
         }
     }
 
@@ -63,7 +68,9 @@ impl<'s> Stage<'s> {
         let mut random = self.cluster().fork_random();
         let race = async {
             let (decided_keys, keys) = users.race(&mut random).await?;
-            require(decided_keys == keys, || format!("only {decided_keys} of {keys} keys had exactly one winner"))
+            require(decided_keys == keys, || {
+                format!("only {decided_keys} of {keys} keys had exactly one winner")
+            })
         };
 
         self.step("race conditional writes", race).await;
@@ -79,10 +86,15 @@ impl<'s> Stage<'s> {
     /// Completes, aborts and abandons multipart uploads.
     pub async fn end_uploads_in_every_way(&self, users: &ObjectUsers<'s>) {
         let mut random = self.cluster().fork_random();
-        self.object_step("complete, abort and abandon uploads", users.end_uploads_in_every_way(&mut random)).await;
+        self.object_step(
+            "complete, abort and abandon uploads",
+            users.end_uploads_in_every_way(&mut random),
+        )
+        .await;
     }
 
-    /// Stores an unlocked version in the vault bucket, and checks that the lifecycle rule expires it.
+    /// Stores an unlocked version in the vault bucket, and checks that the lifecycle rule expires
+    /// it.
     ///
     /// The first lifecycle pass must turn it into an older version, and the second must delete it.
     pub async fn let_version_expire(&self, users: &ObjectUsers<'s>) {
@@ -95,7 +107,9 @@ impl<'s> Stage<'s> {
             self.until_whole().await;
             self.wait(PASS_TIME).await;
 
-            let check = async { require(is_gone().await == (passes == 2), || format!("not after {passes} passes")) };
+            let check = async {
+                require(is_gone().await == (passes == 2), || format!("not after {passes} passes"))
+            };
             self.step("only the second pass deletes the version", check).await;
         }
     }

@@ -41,7 +41,11 @@ impl<'s> UserOperation<'s> {
     ///
     /// The scenario does not end before the operation does, even if no step awaits it.
     pub fn spawn(self) -> UserOperation<'s> {
-        self.stage.user.shared.trace.record("step", format_args!("{}, in the background", self.sentence));
+        self.stage
+            .user
+            .shared
+            .trace
+            .record("step", format_args!("{}, in the background", self.sentence));
         self.stage.background.borrow_mut().push(self.result.clone());
         self
     }
@@ -88,7 +92,9 @@ fn succeeded(result: &OperationResult) -> bool {
 impl<'s> Stage<'s> {
     /// Uploads a file of `bytes` bytes.
     pub fn upload(&self, name: &str, bytes: u64) -> UserOperation<'s> {
-        self.operation("upload", name, async move |user, name| user.upload(&name, bytes, UploadMode::Plain).await)
+        self.operation("upload", name, async move |user, name| {
+            user.upload(&name, bytes, UploadMode::Plain).await
+        })
     }
 
     /// Uploads a file, and retries once a minute for an hour while it waits for free space.
@@ -101,7 +107,8 @@ impl<'s> Stage<'s> {
                 }
 
                 sleep(Duration::from_secs(60)).await;
-                // Resume instead of starting over. Each new upload would only get the space of an expired one, and none would ever finish.
+                // Resume instead of starting over. Each new upload would only get the space of an
+                // expired one, and none would ever finish.
                 result = user.upload_again(&name).await?.0;
             }
             Ok(result)
@@ -111,10 +118,13 @@ impl<'s> Stage<'s> {
     /// Starts an upload whose client disappears after the time `after`, leaving the upload open.
     pub fn abandon_upload(&self, name: &str, bytes: u64, after: Duration) -> UserOperation<'s> {
         let mode = UploadMode::Vanishing(after);
-        self.operation("abandon upload of", name, async move |user, name| user.upload(&name, bytes, mode).await)
+        self.operation("abandon upload of", name, async move |user, name| {
+            user.upload(&name, bytes, mode).await
+        })
     }
 
-    /// Repeats the latest upload of this name, and requires that it sends at most `bytes_max` bytes.
+    /// Repeats the latest upload of this name, and requires that it sends at most `bytes_max`
+    /// bytes.
     pub fn upload_again(&self, name: &str, bytes_max: u64) -> UserOperation<'s> {
         self.operation("upload again", name, async move |user, name| {
             let (result, progress) = user.upload_again(&name).await?;
@@ -124,7 +134,10 @@ impl<'s> Stage<'s> {
 
             let is_expected = !succeeded(&result) || (sent <= bytes_max && sent + reused == total);
             require(is_expected, || {
-                format!("of {total} bytes {reused} were reused and {sent} sent, not at most {bytes_max}")
+                format!(
+                    "of {total} bytes {reused} were reused and {sent} sent, not at most \
+                     {bytes_max}"
+                )
             })?;
             Ok(result)
         })
@@ -132,7 +145,9 @@ impl<'s> Stage<'s> {
 
     /// Uploads a file that replaces the existing file with this name.
     pub fn overwrite(&self, name: &str, bytes: u64) -> UserOperation<'s> {
-        self.operation("overwrite", name, async move |user, name| user.overwrite(&name, bytes, UploadMode::Plain).await)
+        self.operation("overwrite", name, async move |user, name| {
+            user.overwrite(&name, bytes, UploadMode::Plain).await
+        })
     }
 
     /// Moves a file or directory to a new name.
@@ -181,27 +196,38 @@ impl<'s> Stage<'s> {
 
     /// Downloads a file in two halves, with a pause between them.
     pub fn read_in_halves(&self, name: &str, pause: Duration) -> UserOperation<'s> {
-        self.operation("read in halves", name, async move |user, name| user.read_in_halves(&name, pause).await)
+        self.operation("read in halves", name, async move |user, name| {
+            user.read_in_halves(&name, pause).await
+        })
     }
 
     /// Downloads a file, with a pause after the first bytes.
     pub fn read_with_pause(&self, name: &str, pause: Duration) -> UserOperation<'s> {
-        self.operation("read with a pause", name, async move |user, name| user.read_with_pause(&name, pause).await)
+        self.operation("read with a pause", name, async move |user, name| {
+            user.read_with_pause(&name, pause).await
+        })
     }
 
     /// Downloads the bytes of a file from `first` to `last` inclusive.
     pub fn read_range(&self, name: &str, first: u64, last: u64) -> UserOperation<'s> {
         let range = ByteRange::From { first, last: Some(last) };
-        self.operation("read range of", name, async move |user, name| user.read_range(&name, range).await)
+        self.operation("read range of", name, async move |user, name| {
+            user.read_range(&name, range).await
+        })
     }
 
     /// Changes settings of the cluster.
     pub fn change_settings(&self, values: &[(SettingKey, u64)]) -> UserOperation<'s> {
-        let changes: Vec<_> = values.iter().map(|(key, value)| SettingChange { key: *key, value: *value }).collect();
+        let changes: Vec<_> =
+            values.iter().map(|(key, value)| SettingChange { key: *key, value: *value }).collect();
         self.operation("change", "settings", async move |user, _| {
             Ok(match user.change_settings(&changes).await? {
-                Ok(settings) => OperationResult { outcome: Outcome::Done, message: format!("{settings:?}") },
-                Err(error) => OperationResult { outcome: Outcome::Failed, message: error.to_string() },
+                Ok(settings) => {
+                    OperationResult { outcome: Outcome::Done, message: format!("{settings:?}") }
+                }
+                Err(error) => {
+                    OperationResult { outcome: Outcome::Failed, message: error.to_string() }
+                }
             })
         })
     }
@@ -212,7 +238,9 @@ impl<'s> Stage<'s> {
             let churn = async |number: usize| {
                 let name = FileName::new(format!("{prefix}/{number}"))?;
                 for _ in (number as u64..count).step_by(CONCURRENCY) {
-                    for result in [user.upload(&name, 0, UploadMode::Plain).await?, user.delete(&name).await?] {
+                    for result in
+                        [user.upload(&name, 0, UploadMode::Plain).await?, user.delete(&name).await?]
+                    {
                         require(succeeded(&result), || result.message.clone())?;
                     }
                 }
@@ -263,20 +291,26 @@ impl<'s> Stage<'s> {
     pub fn upload_many(&self, prefix: &str, count: u64, bytes: u64) -> UserOperation<'s> {
         self.operation("upload many", prefix, async move |user, prefix| {
             let upload = async |number| {
-                let result =
-                    user.upload(&FileName::new(format!("{prefix}/{number}"))?, bytes, UploadMode::Plain).await?;
+                let result = user
+                    .upload(&FileName::new(format!("{prefix}/{number}"))?, bytes, UploadMode::Plain)
+                    .await?;
                 require(succeeded(&result), || result.message)
             };
 
-            stream::iter((0..count).map(upload)).buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
+            stream::iter((0..count).map(upload))
+                .buffer_unordered(CONCURRENCY)
+                .try_collect::<()>()
+                .await?;
             Ok(done())
         })
     }
 
-    /// Requires that the user's client can send datagrams of at least `bytes` bytes to a storage node.
+    /// Requires that the user's client can send datagrams of at least `bytes` bytes to a storage
+    /// node.
     pub async fn expect_datagrams(&self, bytes: u16) {
         let largest = self.user.user.client().largest_datagram();
-        let verdict = require(largest >= Some(bytes), || format!("the largest has {largest:?} bytes"));
+        let verdict =
+            require(largest >= Some(bytes), || format!("the largest has {largest:?} bytes"));
         self.step(format_args!("datagrams have {bytes} bytes"), future::ready(verdict)).await;
     }
 
@@ -324,14 +358,17 @@ impl<'s> Stage<'s> {
         let user = self.user;
         let file = FileName::new(name);
         let result = async move { operation(user, file?).await };
-        let result = result.map(|result| result.map_err(|error| Failure::of(&error))).boxed_local().shared();
+        let result =
+            result.map(|result| result.map_err(|error| Failure::of(&error))).boxed_local().shared();
 
         UserOperation { stage: self.clone(), sentence: format!("{verb} {name}"), result }
     }
 }
 
 /// Repeats an operation until it succeeds. Any error other than a busy cluster is a failure.
-async fn retry_while_busy(operation: impl AsyncFn() -> Result<OperationResult, AnyError>) -> Result<(), AnyError> {
+async fn retry_while_busy(
+    operation: impl AsyncFn() -> Result<OperationResult, AnyError>,
+) -> Result<(), AnyError> {
     for _ in 0..TRIES_MAX {
         let result = operation().await?;
         if succeeded(&result) {

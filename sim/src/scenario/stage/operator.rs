@@ -29,7 +29,8 @@ impl Stage<'_> {
 
     /// Waits until no chunk needs a draining storage node any more.
     pub async fn until_drained(&self, node: Nodes) {
-        let wait = async { operator::until_drained(self.users[1], self.find(node).await?[0]).await };
+        let wait =
+            async { operator::until_drained(self.users[1], self.find(node).await?[0]).await };
         self.step(format_args!("{node:?} is drained"), wait).await;
     }
 
@@ -47,7 +48,11 @@ impl Stage<'_> {
     pub async fn expect_at_risk(&self, names: &[&str]) {
         let are_listed = async || {
             let mut listed_names = Vec::new();
-            self.observer().admin().count_copies(None, |file| listed_names.push(file.name.to_string())).await.ok()?;
+            self.observer()
+                .admin()
+                .count_copies(None, |file| listed_names.push(file.name.to_string()))
+                .await
+                .ok()?;
             (listed_names == names).then_some(())
         };
 
@@ -56,14 +61,17 @@ impl Stage<'_> {
 
     /// Wipes all metadata disks, and recovers from a backup that lacks one file.
     pub async fn recover_older_backup(&self, node: Nodes) {
-        let recover =
-            async |cluster: &mut _, node| operator::recover_older_metadata(cluster, self.users[1], node, true, 1).await;
+        let recover = async |cluster: &mut _, node| {
+            operator::recover_older_metadata(cluster, self.users[1], node, true, 1).await
+        };
         self.change("recover an older backup on", node, recover).await;
     }
 
     /// Restarts a storage node in another zone.
     pub async fn move_to_zone(&self, node: Nodes, zone: u64) {
-        let restart = async |cluster: &mut _, node| operator::move_to_zone(cluster, self.users[1], node, zone).await;
+        let restart = async |cluster: &mut _, node| {
+            operator::move_to_zone(cluster, self.users[1], node, zone).await
+        };
         self.change("change the zone of", node, restart).await;
     }
 
@@ -74,7 +82,9 @@ impl Stage<'_> {
 
     /// Changes the replication factor of a file or directory.
     pub async fn set_replication(&self, name: &str, copies: u8) {
-        let set = async { Ok(self.observer().tree().set_replication(FileName::new(name)?, Some(copies)).await?) };
+        let set = async {
+            Ok(self.observer().tree().set_replication(FileName::new(name)?, Some(copies)).await?)
+        };
         self.step(format_args!("{name} gets {copies} copies"), set).await;
     }
 
@@ -82,7 +92,8 @@ impl Stage<'_> {
     pub async fn expect_chunks(&self, description: &str, is_expected: impl Fn(&[u64]) -> bool) {
         let are_stored = async || {
             let nodes = self.observer().admin().nodes().await.ok()?.storage;
-            let chunks: Vec<u64> = nodes.iter().map(|node| node.load.map_or(0, |load| load.chunk_count)).collect();
+            let chunks: Vec<u64> =
+                nodes.iter().map(|node| node.load.map_or(0, |load| load.chunk_count)).collect();
             is_expected(&chunks).then_some(())
         };
 
@@ -93,7 +104,8 @@ impl Stage<'_> {
     pub async fn expect_no_damage(&self, node: Nodes) {
         let client = self.observer();
         let check = async |_: &mut _, node: NodeName| {
-            let receipts = client.admin().receipts(ReceiptFilter::Node(node.id), usize::MAX).await?;
+            let receipts =
+                client.admin().receipts(ReceiptFilter::Node(node.id), usize::MAX).await?;
             let damage = receipts.iter().find(|receipt| receipt.change == CopyChange::Damaged);
             require(damage.is_none(), || format!("{damage:?}"))
         };

@@ -44,7 +44,8 @@ impl Timeline {
     /// Returns the speed in bytes per second, ignoring the first third of the transfer as warm-up.
     fn steady_speed(&self) -> f64 {
         let steps = self.0.lock();
-        let (&(start, _), later_steps) = steps[steps.len() / 3..].split_first().expect("a transfer has steps");
+        let (&(start, _), later_steps) =
+            steps[steps.len() / 3..].split_first().expect("a transfer has steps");
 
         let end = later_steps.last().map_or(start, |(time, _)| *time);
         let bytes: u64 = later_steps.iter().map(|(_, bytes)| bytes).sum();
@@ -96,23 +97,33 @@ fn large_packet_bytes(client: &Client) -> u64 {
 
 /// Returns the number of bytes that a client has transferred in ordinary packets.
 fn ordinary_bytes(client: &Client) -> u64 {
-    client.traffic().iter().map(|thread| thread.sent_bytes + thread.received_bytes - thread.large_packet_bytes).sum()
+    client
+        .traffic()
+        .iter()
+        .map(|thread| thread.sent_bytes + thread.received_bytes - thread.large_packet_bytes)
+        .sum()
 }
 
 impl Stage<'_> {
     /// Returns a new client on the user's machine.
     fn client_with(&self, large_packets: bool, threads: usize) -> Result<Client, AnyError> {
-        self.user.user.new_client(ClientSettings { large_packets, threads: Some(threads), ..ClientSettings::default() })
+        self.user.user.new_client(ClientSettings {
+            large_packets,
+            threads: Some(threads),
+            ..ClientSettings::default()
+        })
     }
 
     /// Sets the network link of each of these nodes, until all faults are undone.
     pub async fn set_link(&self, nodes: Nodes, link: Link) {
-        self.change("set the link of", nodes, async |cluster, node| cluster.set_link(node, link)).await;
+        self.change("set the link of", nodes, async |cluster, node| cluster.set_link(node, link))
+            .await;
     }
 
     /// Requires that allowing large packets slows down uploads and downloads by at most 10 %.
     ///
-    /// Large packets must carry over 40 % of the bytes if `expects_large` is true, and under 10 % otherwise. Each transfer runs `rounds` times, with a new client.
+    /// Large packets must carry over 40 % of the bytes if `expects_large` is true, and under 10 %
+    /// otherwise. Each transfer runs `rounds` times, with a new client.
     pub async fn compare_packets(&self, link: &str, bytes: u64, rounds: u32, expects_large: bool) {
         let compare = async {
             let file = TimedFile::new("timed", bytes)?;
@@ -135,8 +146,10 @@ impl Stage<'_> {
             let up_ratio = large_times.upload.div_duration_f64(ordinary_times.upload);
             let down_ratio = large_times.download.div_duration_f64(ordinary_times.download);
             let share = large_bytes as f64 / (2 * u64::from(rounds) * bytes) as f64;
-            let figures =
-                format!("{link}: times × {up_ratio:.2} up and × {down_ratio:.2} down, {share:.2} in large packets");
+            let figures = format!(
+                "{link}: times × {up_ratio:.2} up and × {down_ratio:.2} down, {share:.2} in large \
+                 packets"
+            );
             self.user.shared.trace.record("measured", format_args!("{figures}"));
 
             let is_fast_enough = up_ratio <= 1.1 && down_ratio <= 1.1;
@@ -147,7 +160,8 @@ impl Stage<'_> {
         self.step(format_args!("compare the packets over a link with {link}"), compare).await;
     }
 
-    /// Switches `nodes` from `good_link` to `bad_link` during an upload, and again during a download.
+    /// Switches `nodes` from `good_link` to `bad_link` during an upload, and again during a
+    /// download.
     ///
     /// Both transfers must fall back from large to ordinary packets within `limit`, and succeed.
     pub async fn degrade_link_during_transfers(
@@ -161,7 +175,8 @@ impl Stage<'_> {
         let check = async {
             let file = TimedFile::new("timed", bytes)?;
             let nodes = self.find(nodes).await?;
-            let set_links = |link| nodes.iter().try_for_each(|node| self.cluster().set_link(*node, link));
+            let set_links =
+                |link| nodes.iter().try_for_each(|node| self.cluster().set_link(*node, link));
 
             for is_upload in [true, false] {
                 let client = self.client_with(true, 1)?;
@@ -179,7 +194,9 @@ impl Stage<'_> {
                 let degrade = async {
                     let start = Instant::now();
                     while large_packet_bytes(&client) < LARGE_BYTES_BEFORE_FAULT {
-                        require(start.elapsed() < Duration::from_secs(10), || "no large packets".to_owned())?;
+                        require(start.elapsed() < Duration::from_secs(10), || {
+                            "no large packets".to_owned()
+                        })?;
                         sleep(Duration::from_millis(1)).await;
                     }
 
@@ -187,7 +204,9 @@ impl Stage<'_> {
                     let start = Instant::now();
                     let initial_bytes = ordinary_bytes(&client);
                     while ordinary_bytes(&client) < initial_bytes + FALLBACK_BYTES {
-                        require(start.elapsed() < limit, || format!("no ordinary packets; upload: {is_upload}"))?;
+                        require(start.elapsed() < limit, || {
+                            format!("no ordinary packets; upload: {is_upload}")
+                        })?;
                         sleep(Duration::from_millis(10)).await;
                     }
                     Ok(())
@@ -205,7 +224,8 @@ impl Stage<'_> {
 
     /// Requires that an upload with large packets shares a link fairly with an ordinary upload.
     ///
-    /// User 1 starts with large packets, and user 2 joins with ordinary ones. During `time`, user 1 must send between 0.2 and 1.5 times as many bytes as user 2.
+    /// User 1 starts with large packets, and user 2 joins with ordinary ones. During `time`, user 1
+    /// must send between 0.2 and 1.5 times as many bytes as user 2.
     pub async fn expect_fair_shares(&self, bytes: u64, time: Duration) {
         let check = async {
             let large_client = self.client_with(true, 1)?;
@@ -214,8 +234,10 @@ impl Stage<'_> {
             let second_file = TimedFile::new("b", bytes)?;
             let progress = Timeline::default();
 
-            let until_large =
-                async || eventually(async || (large_packet_bytes(&large_client) > 4 << 20).then_some(())).await;
+            let until_large = async || {
+                eventually(async || (large_packet_bytes(&large_client) > 4 << 20).then_some(()))
+                    .await
+            };
             let second_upload = async {
                 until_large().await?;
                 second_file.upload(&ordinary_client, &progress).await
@@ -264,8 +286,10 @@ impl Stage<'_> {
             let writer = self.client_with(true, 2)?;
             let reader = self.client_with(true, 2)?;
 
-            let times =
-                [file.upload(&writer, &upload_progress).await?, file.download(&reader, &download_progress).await?];
+            let times = [
+                file.upload(&writer, &upload_progress).await?,
+                file.download(&reader, &download_progress).await?,
+            ];
             let up_speed = upload_progress.steady_speed() / MIB;
             let down_speed = download_progress.steady_speed() / MIB;
 
@@ -274,11 +298,14 @@ impl Stage<'_> {
                 threads.iter().map(|thread| thread.sent_bytes.max(thread.received_bytes)).collect();
             tokio::join!(writer.close(), reader.close());
 
-            let figures =
-                format!("{up_speed:.0} MiB/s up and {down_speed:.0} down, in {times:?}; threads: {thread_bytes:?}");
+            let figures = format!(
+                "{up_speed:.0} MiB/s up and {down_speed:.0} down, in {times:?}; threads: \
+                 {thread_bytes:?}"
+            );
             self.user.shared.trace.record("measured", format_args!("{figures}"));
 
-            let is_spread = thread_bytes.len() == 4 && thread_bytes.iter().all(|bytes| *bytes >= thread_bytes_min);
+            let is_spread = thread_bytes.len() == 4
+                && thread_bytes.iter().all(|bytes| *bytes >= thread_bytes_min);
             require(up_speed.min(down_speed) >= mib_per_second && is_spread, || figures)
         };
 

@@ -1,6 +1,7 @@
 //! Steps that create, damage and check each kind of reference to a blob.
 //!
-//! A reference is a file, an older version, a part, or any other item that keeps a blob from being freed. The oracle does not track the files of these steps.
+//! A reference is a file, an older version, a part, or any other item that keeps a blob from being
+//! freed. The oracle does not track the files of these steps.
 
 use super::{Nodes, Stage, eventually, require};
 use crate::check::references;
@@ -12,9 +13,9 @@ use bytes::Bytes;
 use dfs_client::{ChunkSize, FileInfo, FileName, StageRequest, Verification};
 use dfs_core::id::{BlobNumber, ChunkIndex, InodeId, NodeId, NodeName};
 use dfs_core::wire::metadata::{
-    BucketChange, ChangeObject, CommitTarget, CreateBucket, CreateMultipart, Multipart, NewObject, NewPart,
-    ObjectChange, ObjectKey, ObjectVersion, OpenObject, ReferenceFate, ReferenceKind, ReferenceRole, UploadTarget,
-    Versioning,
+    BucketChange, ChangeObject, CommitTarget, CreateBucket, CreateMultipart, Multipart, NewObject,
+    NewPart, ObjectChange, ObjectKey, ObjectVersion, OpenObject, ReferenceFate, ReferenceKind,
+    ReferenceRole, UploadTarget, Versioning,
 };
 use std::collections::BTreeSet;
 use tokio::time::Instant;
@@ -50,7 +51,10 @@ fn body(seed: u64) -> Bytes {
 /// Returns a request that stages an upload to `key` in small chunks.
 fn staging(key: &ObjectKey) -> Result<StageRequest<'static>, AnyError> {
     let chunk_size = ChunkSize::try_from(CHUNK_BYTES)?;
-    Ok(StageRequest { chunk_size: Some(chunk_size), ..StageRequest::new(UploadTarget::Replace(key.path())) })
+    Ok(StageRequest {
+        chunk_size: Some(chunk_size),
+        ..StageRequest::new(UploadTarget::Replace(key.path()))
+    })
 }
 
 /// Returns the holders of each chunk of a blob, according to the metadata.
@@ -61,7 +65,12 @@ fn holders(state: &NewestState, blob: BlobNumber) -> Vec<Vec<NodeId>> {
 
 impl Stage<'_> {
     /// Creates a bucket with this replication. `has_versions` enables versioning and object lock.
-    pub async fn add_bucket(&self, name: &'static str, has_versions: bool, copies: u8) -> TestBucket {
+    pub async fn add_bucket(
+        &self,
+        name: &'static str,
+        has_versions: bool,
+        copies: u8,
+    ) -> TestBucket {
         let add = async {
             let client = self.observer();
             let owner = format!("owner-of-{name}");
@@ -70,11 +79,20 @@ impl Stage<'_> {
 
             let owner = Some(owner);
             let acl = Default::default();
-            let request = CreateBucket { name: name.parse()?, owner, adopts: false, has_locking: has_versions, acl };
+            let request = CreateBucket {
+                name: name.parse()?,
+                owner,
+                adopts: false,
+                has_locking: has_versions,
+                acl,
+            };
             let bucket = client.buckets().create(&request).await?.directory;
 
             if has_versions {
-                client.buckets().change(bucket, BucketChange::Versioning(Versioning::Enabled)).await?;
+                client
+                    .buckets()
+                    .change(bucket, BucketChange::Versioning(Versioning::Enabled))
+                    .await?;
             }
             client.tree().set_replication(FileName::new(name)?, Some(copies)).await?;
             Ok(TestBucket { directory: bucket, name })
@@ -85,8 +103,14 @@ impl Stage<'_> {
 
     /// Creates a reference of this kind under `key` in a bucket.
     ///
-    /// An older version needs a bucket with versioning. The trash, held files and displaced bytes need a bucket without versioning. A snapshot needs a bucket of its own.
-    pub async fn make_reference(&self, kind: ReferenceKind, bucket: TestBucket, key: &str) -> MadeReference {
+    /// An older version needs a bucket with versioning. The trash, held files and displaced bytes
+    /// need a bucket without versioning. A snapshot needs a bucket of its own.
+    pub async fn make_reference(
+        &self,
+        kind: ReferenceKind,
+        bucket: TestBucket,
+        key: &str,
+    ) -> MadeReference {
         let make = async {
             let TestBucket { directory, name } = bucket;
             let client = self.observer();
@@ -102,10 +126,21 @@ impl Stage<'_> {
                     (ReferenceRole::OlderVersion(version), file.blob)
                 }
                 ReferenceKind::Part => {
-                    let create = CreateMultipart { key: key.clone(), properties: Default::default(), checksum: None };
-                    let upload = Multipart { key: key.clone(), id: client.objects().create_multipart(&create).await? };
+                    let create = CreateMultipart {
+                        key: key.clone(),
+                        properties: Default::default(),
+                        checksum: None,
+                    };
+                    let upload = Multipart {
+                        key: key.clone(),
+                        id: client.objects().create_multipart(&create).await?,
+                    };
                     let role = ReferenceRole::Part(upload.id, 1);
-                    self.store(&key, CommitTarget::Part(NewPart { upload, number: 1, digests: None }.into())).await?;
+                    self.store(
+                        &key,
+                        CommitTarget::Part(NewPart { upload, number: 1, digests: None }.into()),
+                    )
+                    .await?;
                     (role, Some(self.newest_blob()?))
                 }
                 ReferenceKind::Held => {
@@ -155,7 +190,11 @@ impl Stage<'_> {
     }
 
     /// Uploads the standard content and commits it to `target`. Returns the new version, if any.
-    async fn store(&self, key: &ObjectKey, target: CommitTarget) -> Result<Option<ObjectVersion>, AnyError> {
+    async fn store(
+        &self,
+        key: &ObjectKey,
+        target: CommitTarget,
+    ) -> Result<Option<ObjectVersion>, AnyError> {
         let finish = |_| async { Ok::<_, dfs_client::ClientError>(target) };
         Ok(Box::pin(self.observer().objects().put(body(1), staging(key)?, finish)).await?.version)
     }
@@ -216,7 +255,8 @@ impl Stage<'_> {
                 locates: false,
             };
 
-            let file = self.observer().objects().open(&request).await?.file.ok_or("it has no file")?;
+            let file =
+                self.observer().objects().open(&request).await?.file.ok_or("it has no file")?;
             self.require_first_body(&file).await
         };
 
@@ -226,7 +266,10 @@ impl Stage<'_> {
     /// Requires that a file in a snapshot can be read and has its original content.
     pub async fn read_in_snapshot(&self, reference: &MadeReference) {
         let read = async {
-            self.require_first_body(&self.observer().tree().stat(FileName::new(reference.text.as_str())?).await?).await
+            self.require_first_body(
+                &self.observer().tree().stat(FileName::new(reference.text.as_str())?).await?,
+            )
+            .await
         };
 
         self.step(format_args!("read {}", reference.text), read).await;
@@ -236,7 +279,10 @@ impl Stage<'_> {
     pub async fn delete_snapshots(&self) {
         let delete = async {
             crate::workload::snapshots::delete_each(self.observer()).await?;
-            eventually(async || self.in_state(|state| state.tables.past_rows.is_empty().then_some(())).ok()).await
+            eventually(async || {
+                self.in_state(|state| state.tables.past_rows.is_empty().then_some(())).ok()
+            })
+            .await
         };
 
         self.step("delete all snapshots", delete).await;
@@ -256,22 +302,30 @@ impl Stage<'_> {
     /// Waits until the metadata lists exactly `copies` replicas of each chunk of a reference.
     ///
     /// Replicas on the storage node `without` do not count.
-    pub async fn expect_kept(&self, reference: &MadeReference, copies: usize, without: Option<u64>) {
-        let has_expected_count =
-            |nodes: &Vec<NodeId>| nodes.iter().filter(|node| Some(node.0) != without).count() == copies;
+    pub async fn expect_kept(
+        &self,
+        reference: &MadeReference,
+        copies: usize,
+        without: Option<u64>,
+    ) {
+        let has_expected_count = |nodes: &Vec<NodeId>| {
+            nodes.iter().filter(|node| Some(node.0) != without).count() == copies
+        };
         let has_copies = async || {
             let chunks = self.in_state(|state| Some(holders(state, reference.blob))).ok()?;
             (chunks.len() == 3 && chunks.iter().all(has_expected_count)).then_some(())
         };
 
-        self.step(format_args!("{} has {copies} copies", reference.text), eventually(has_copies)).await;
+        self.step(format_args!("{} has {copies} copies", reference.text), eventually(has_copies))
+            .await;
     }
 
     /// Requires that the blob of a file has this replication factor.
     pub async fn expect_redundancy(&self, name: &str, copies: u8) {
         let check = async {
             let blob = self.blob_of(name).await?;
-            let replication = self.in_state(|state| Some(state.tables.blobs.get(&blob)?.copies()))?;
+            let replication =
+                self.in_state(|state| Some(state.tables.blobs.get(&blob)?.copies()))?;
             require(replication == copies, || format!("it asks for {replication}"))
         };
 
@@ -290,7 +344,9 @@ impl Stage<'_> {
 
     /// Returns the first node that has a reference's first chunk.
     pub async fn holder_of(&self, reference: &MadeReference) -> Nodes {
-        let find = async { self.in_state(|state| holders(state, reference.blob).first()?.first().copied()) };
+        let find = async {
+            self.in_state(|state| holders(state, reference.blob).first()?.first().copied())
+        };
         Nodes::Storage(self.step(format_args!("find a copy of {}", reference.text), find).await.0)
     }
 
@@ -312,8 +368,12 @@ impl Stage<'_> {
             let results = Verification::default();
             self.observer().verify_all("", &results).await?;
 
-            let affected = results.report().affected.into_iter().filter(|file| file.problems.lost_chunks > 0);
-            require_same(affected.map(|file| format!("{}{}", file.name, file.role.suffix())).collect(), lost)
+            let affected =
+                results.report().affected.into_iter().filter(|file| file.problems.lost_chunks > 0);
+            require_same(
+                affected.map(|file| format!("{}{}", file.name, file.role.suffix())).collect(),
+                lost,
+            )
         };
 
         self.step(format_args!("verify names {} keepers", lost.len()), check).await;
@@ -322,8 +382,13 @@ impl Stage<'_> {
     /// Waits until `fsck` lists exactly these references as lost, not counting abandoned ones.
     pub async fn expect_fsck_to_name(&self, lost: &[MadeReference]) {
         let are_named = async || {
-            let reported_losses = self.observer().admin().lost_references(usize::MAX, |_| true).await.ok()??;
-            require_same(reported_losses.iter().map(|lost| lost.reference.to_string()).collect(), lost).ok()
+            let reported_losses =
+                self.observer().admin().lost_references(usize::MAX, |_| true).await.ok()??;
+            require_same(
+                reported_losses.iter().map(|lost| lost.reference.to_string()).collect(),
+                lost,
+            )
+            .ok()
         };
 
         self.step(format_args!("fsck names {} keepers", lost.len()), eventually(are_named)).await;
@@ -332,7 +397,11 @@ impl Stage<'_> {
     /// Requires that a drain is unfinished, and that its progress report names this reference.
     pub async fn expect_drain_to_wait(&self, node: Nodes, reference: &MadeReference) {
         let check = async {
-            let progress = self.observer().admin().drain_progress(self.find(node).await?[0].id, Instant::now()).await?;
+            let progress = self
+                .observer()
+                .admin()
+                .drain_progress(self.find(node).await?[0].id, Instant::now())
+                .await?;
             let is_named = progress.files.iter().any(|file| file.to_string() == reference.text);
             require(is_named && progress.left.under_replicated > 0, || format!("{progress:?}"))
         };
@@ -367,7 +436,11 @@ impl Stage<'_> {
 }
 
 /// Requires that a tool reported the names of exactly these references.
-fn require_same(reported_names: BTreeSet<String>, references: &[MadeReference]) -> Result<(), AnyError> {
-    let expected_names: BTreeSet<String> = references.iter().map(|reference| reference.text.clone()).collect();
+fn require_same(
+    reported_names: BTreeSet<String>,
+    references: &[MadeReference],
+) -> Result<(), AnyError> {
+    let expected_names: BTreeSet<String> =
+        references.iter().map(|reference| reference.text.clone()).collect();
     require(reported_names == expected_names, || format!("it names {reported_names:?}"))
 }

@@ -17,7 +17,8 @@ const COUNT_WAIT: Duration = Duration::from_secs(3);
 const REPLICATION: usize = 3;
 
 impl Stage<'_> {
-    /// Watches the cluster summary for `time`, and requires that it counts a file's missing replicas.
+    /// Watches the cluster summary for `time`, and requires that it counts a file's missing
+    /// replicas.
     ///
     /// After the set of dead nodes changes, the leader gets [`COUNT_WAIT`] to update its count.
     pub async fn expect_honest_status(&self, time: Duration, name: &str) {
@@ -34,16 +35,21 @@ impl Stage<'_> {
                     last_change = Instant::now();
                 }
 
-                // Repair runs meanwhile, so count before and after reading the summary, and take the lower count.
+                // Repair runs meanwhile, so count before and after reading the summary, and take
+                // the lower count.
                 let count_before = self.chunks_below(name, &dead_nodes).await?;
                 let repair = self.summary().await?.repair;
                 let actual_count = count_before.min(self.chunks_below(name, &dead_nodes).await?);
                 any_missing |= actual_count > 0;
 
-                let has_counted = repair.listened && repair.swept.is_some() && last_change.elapsed() > COUNT_WAIT;
+                let has_counted =
+                    repair.listened && repair.swept.is_some() && last_change.elapsed() > COUNT_WAIT;
                 let reported_count = repair.chunks_below;
                 require(!has_counted || reported_count as usize >= actual_count, || {
-                    format!("{actual_count} chunks lack replicas, and the summary counts {reported_count}")
+                    format!(
+                        "{actual_count} chunks lack replicas, and the summary counts \
+                         {reported_count}"
+                    )
                 })?;
 
                 sleep(SUMMARY_INTERVAL).await;
@@ -71,13 +77,16 @@ impl Stage<'_> {
     /// Returns the storage nodes that are not running.
     fn stopped_storage_nodes(&self) -> Vec<NodeId> {
         let cluster = self.cluster();
-        let storage_nodes = cluster.cluster.members().filter(|member| member.name().role == Role::Storage);
+        let storage_nodes =
+            cluster.cluster.members().filter(|member| member.name().role == Role::Storage);
         storage_nodes.filter(|member| !member.runs()).map(|member| member.id()).collect()
     }
 
     /// Requires that chunks with only one live replica are repaired first.
     ///
-    /// Watches the single-chunk files whose names begin with `prefix`, until one node has repaired all files for which it was the only holder. By then, at most `percent_max` percent of the files that had two replicas may have three.
+    /// Watches the single-chunk files whose names begin with `prefix`, until one node has repaired
+    /// all files for which it was the only holder. By then, at most `percent_max` percent of the
+    /// files that had two replicas may have three.
     pub async fn expect_fewest_first(&self, prefix: &str, percent_max: usize) {
         let check = async {
             let stopped_nodes = self.stopped_storage_nodes();
@@ -88,31 +97,43 @@ impl Stage<'_> {
             }
 
             let live_holders = async |files: &[FileInfo]| -> Result<Vec<Vec<NodeId>>, AnyError> {
-                let without_stopped =
-                    |chunk: ChunkCopies| chunk.held.into_iter().filter(|node| !stopped_nodes.contains(node)).collect();
+                let without_stopped = |chunk: ChunkCopies| {
+                    chunk.held.into_iter().filter(|node| !stopped_nodes.contains(node)).collect()
+                };
                 Ok(self.locate_first(files).await?.into_iter().map(without_stopped).collect())
             };
             let old_holders = live_holders(&files).await?;
             let sole_holders: BTreeSet<NodeId> =
                 old_holders.iter().filter(|nodes| nodes.len() == 1).flatten().copied().collect();
 
-            // Stop when the first node is done, because it then rightly turns to the files with two replicas.
+            // Stop when the first node is done, because it then rightly turns to the files with two
+            // replicas.
             let new_holders = eventually(async || {
                 let holders = live_holders(&files).await.ok()?;
-                let is_done =
-                    |node: &NodeId| old_holders.iter().zip(&holders).all(|(old, new)| *old != [*node] || new.len() > 1);
+                let is_done = |node: &NodeId| {
+                    old_holders
+                        .iter()
+                        .zip(&holders)
+                        .all(|(old, new)| *old != [*node] || new.len() > 1)
+                };
                 sole_holders.iter().any(is_done).then_some(holders)
             })
             .await?;
 
             let urgent_files = old_holders.iter().filter(|nodes| nodes.len() == 1).count();
             let other_files = old_holders.iter().filter(|nodes| nodes.len() == 2).count();
-            let early_repairs =
-                old_holders.iter().zip(&new_holders).filter(|(old, new)| old.len() == 2 && new.len() > 2).count();
+            let early_repairs = old_holders
+                .iter()
+                .zip(&new_holders)
+                .filter(|(old, new)| old.len() == 2 && new.len() > 2)
+                .count();
 
             let has_both_kinds = urgent_files > 0 && other_files > 0;
             require(has_both_kinds && early_repairs * 100 <= other_files * percent_max, || {
-                format!("{early_repairs} of {other_files} files with two replicas overtook the {urgent_files} with one")
+                format!(
+                    "{early_repairs} of {other_files} files with two replicas overtook the \
+                     {urgent_files} with one"
+                )
             })
         };
 

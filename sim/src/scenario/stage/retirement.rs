@@ -15,7 +15,9 @@ const MAINTENANCE: Duration = Duration::from_secs(3600);
 impl<'s> Stage<'s> {
     /// Uploads the first `initial_bytes` of `length` bytes from a pipe, and suspends the upload.
     pub async fn hold_upload(&self, name: &str, initial_bytes: u64, length: u64) -> HeldUpload<'s> {
-        let begin = async { HeldUpload::begin(self.user, FileName::new(name)?, initial_bytes, length).await };
+        let begin = async {
+            HeldUpload::begin(self.user, FileName::new(name)?, initial_bytes, length).await
+        };
         self.step(format_args!("hold the upload of {name}"), begin).await
     }
 
@@ -29,8 +31,11 @@ impl<'s> Stage<'s> {
     /// The cluster has executed the requests by then.
     pub async fn fall_asleep(&self) -> Sleeper<'s> {
         let suspend = async {
-            let sleeper = Sleeper::fall_asleep(&mut self.cluster(), self.user.user, self.users[1]).await?;
-            require(sleeper.untested().is_empty(), || format!("no reply was lost of {:?}", sleeper.untested()))?;
+            let sleeper =
+                Sleeper::fall_asleep(&mut self.cluster(), self.user.user, self.users[1]).await?;
+            require(sleeper.untested().is_empty(), || {
+                format!("no reply was lost of {:?}", sleeper.untested())
+            })?;
             Ok(sleeper)
         };
 
@@ -45,8 +50,13 @@ impl<'s> Stage<'s> {
     /// Requires that exactly these files block a drain because their replication is too high.
     pub async fn expect_oversized(&self, node: Nodes, names: &[&str]) {
         let check = async {
-            let progress = self.observer().admin().drain_progress(self.find(node).await?[0].id, Instant::now()).await?;
-            let reported_names: Vec<String> = progress.oversized.iter().map(ToString::to_string).collect();
+            let progress = self
+                .observer()
+                .admin()
+                .drain_progress(self.find(node).await?[0].id, Instant::now())
+                .await?;
+            let reported_names: Vec<String> =
+                progress.oversized.iter().map(ToString::to_string).collect();
             require(reported_names == names, || format!("it names {reported_names:?}"))
         };
 
@@ -63,13 +73,18 @@ impl<'s> Stage<'s> {
             let host = self.cluster().machine(node)?.address().to_string();
             let members = admin.members_beside(Some(&host), &[]).await?;
 
-            let error =
-                admin.begin_joint_maintenance(&[], &members, MAINTENANCE).await.err().map(|error| error.to_string());
+            let error = admin
+                .begin_joint_maintenance(&[], &members, MAINTENANCE)
+                .await
+                .err()
+                .map(|error| error.to_string());
             let is_expected = match refusal {
                 Some(refusal) => error.as_ref().is_some_and(|error| error.contains(refusal)),
                 None => error.is_none(),
             };
-            require(members.iter().eq([&node.id]) && is_expected, || format!("for {members:?}: {error:?}"))
+            require(members.iter().eq([&node.id]) && is_expected, || {
+                format!("for {members:?}: {error:?}")
+            })
         };
 
         self.step(format_args!("ask for the reboot of {member:?}"), request).await;
@@ -87,17 +102,30 @@ impl<'s> Stage<'s> {
 
     /// Requests maintenance for all these nodes concurrently.
     ///
-    /// At most `granted_max` requests may succeed, and the others must fail with an error that contains `refusal`. If `refusal` is `None`, all must succeed.
-    pub async fn ask_for_maintenance(&self, nodes: Nodes, granted_max: usize, refusal: Option<&str>) {
+    /// At most `granted_max` requests may succeed, and the others must fail with an error that
+    /// contains `refusal`. If `refusal` is `None`, all must succeed.
+    pub async fn ask_for_maintenance(
+        &self,
+        nodes: Nodes,
+        granted_max: usize,
+        refusal: Option<&str>,
+    ) {
         let request = async {
             let nodes = self.find(nodes).await?;
-            let results =
-                join_all(nodes.iter().map(|node| self.observer().admin().begin_maintenance(node.id, MAINTENANCE)))
-                    .await;
+            let results = join_all(
+                nodes
+                    .iter()
+                    .map(|node| self.observer().admin().begin_maintenance(node.id, MAINTENANCE)),
+            )
+            .await;
 
-            let errors: Vec<String> =
-                results.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect();
-            let are_expected = errors.iter().all(|error| refusal.is_some_and(|refusal| error.contains(refusal)));
+            let errors: Vec<String> = results
+                .into_iter()
+                .filter_map(Result::err)
+                .map(|error| error.to_string())
+                .collect();
+            let are_expected =
+                errors.iter().all(|error| refusal.is_some_and(|refusal| error.contains(refusal)));
             let granted_count = nodes.len() - errors.len();
             require(granted_count <= granted_max && are_expected, || {
                 format!("{granted_count} were granted; {errors:?}")

@@ -24,15 +24,20 @@ impl Stage<'_> {
 
     /// Waits until the injected panic happens on one of these nodes, and returns that node.
     ///
-    /// Cancels the panic on the other nodes. Checks how the node reacts, and that an operator can see the reaction.
+    /// Cancels the panic on the other nodes. Checks how the node reacts, and that an operator can
+    /// see the reaction.
     pub async fn expect_panic(&self, task: TaskName, nodes: Nodes) -> Nodes {
         let check = async {
             let candidates = self.find(nodes).await?;
             let cluster = self.cluster();
-            let members: Vec<_> =
-                cluster.cluster.members().filter(|member| candidates.contains(&member.name())).collect();
+            let members: Vec<_> = cluster
+                .cluster
+                .members()
+                .filter(|member| candidates.contains(&member.name()))
+                .collect();
 
-            let has_panicked = |member: &&Member| member.scope().is_some_and(|scope| !scope.is_panic_pending());
+            let has_panicked =
+                |member: &&Member| member.scope().is_some_and(|scope| !scope.is_panic_pending());
             let member = eventually(async || members.iter().copied().find(has_panicked)).await?;
             for candidate in &members {
                 candidate.cancel_panic();
@@ -40,8 +45,12 @@ impl Stage<'_> {
 
             let reason = format!("the task {task} panicked");
             match reaction_to(task) {
-                Reaction::RestartsActor(actor) => self.check_restart(member, actor, &reason).await?,
-                Reaction::RestartsTask => self.check_restart(member, task.as_str(), &reason).await?,
+                Reaction::RestartsActor(actor) => {
+                    self.check_restart(member, actor, &reason).await?
+                }
+                Reaction::RestartsTask => {
+                    self.check_restart(member, task.as_str(), &reason).await?
+                }
                 Reaction::Exits => self.check_exit(member, &reason).await?,
             }
             Ok(member.name())
@@ -54,7 +63,8 @@ impl Stage<'_> {
     /// Makes a restartable task of the user's client panic, and waits for its restart.
     pub async fn panic_in_client(&self, task: TaskName) {
         let scope = &self.user.user.world().scope;
-        let restarts = || scope.task_statistics().restarts.get(&task).map_or(0, |restarts| restarts.count);
+        let restarts =
+            || scope.task_statistics().restarts.get(&task).map_or(0, |restarts| restarts.count);
 
         let earlier_restarts = restarts();
         scope.inject_panic(task, 0);
@@ -63,10 +73,12 @@ impl Stage<'_> {
         self.step(format_args!("{task} restarts in the client"), restart).await;
     }
 
-    /// Checks that all actors run again, and that `status --actors` and the metrics show the restart of `name`.
+    /// Checks that all actors run again, and that `status --actors` and the metrics show the
+    /// restart of `name`.
     async fn check_restart(&self, member: &Member, name: &str, reason: &str) -> Verdict {
         let has_restarted = |actor: &ActorInfo| {
-            let has_reason = actor.last_failure.as_ref().is_some_and(|failure| failure.reason.contains(reason));
+            let has_reason =
+                actor.last_failure.as_ref().is_some_and(|failure| failure.reason.contains(reason));
             actor.name == name && actor.restarts > 0 && has_reason
         };
         let actor = eventually(async || {
@@ -89,8 +101,10 @@ impl Stage<'_> {
 
         eventually(async || {
             let status = self.observer().admin().status().await.ok()?;
-            let metadata = status.metadata_troubled.iter().map(|node| NodeName::metadata(node.address.node));
-            let storage = status.storage_troubled.iter().map(|node| NodeName::storage(node.address.node));
+            let metadata =
+                status.metadata_troubled.iter().map(|node| NodeName::metadata(node.address.node));
+            let storage =
+                status.storage_troubled.iter().map(|node| NodeName::storage(node.address.node));
             let is_named = metadata.chain(storage).any(|node| node == member.name());
             (is_named && !status.is_healthy()).then_some(())
         })

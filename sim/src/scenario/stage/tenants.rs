@@ -43,7 +43,11 @@ impl<'s> Stage<'s> {
     /// Locks a tenant out by removing the user or revoking the key.
     pub async fn lock_out(&self, tenants: &Tenants<'s>, method: LockOut) {
         let mut random = self.cluster().fork_random();
-        self.step(format_args!("lock a tenant out: {method:?}"), tenants.lock_out(method, &mut random)).await;
+        self.step(
+            format_args!("lock a tenant out: {method:?}"),
+            tenants.lock_out(method, &mut random),
+        )
+        .await;
     }
 
     /// Runs the tenants' final checks.

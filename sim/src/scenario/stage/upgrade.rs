@@ -11,7 +11,8 @@ impl Stage<'_> {
     pub async fn upgrade(&self, mixed_rounds: u64) {
         let upgrade = async {
             let mut cluster = self.cluster();
-            let mut upgrade = Upgrade::start(self.users[1], cluster.fork_random(), mixed_rounds).await?;
+            let mut upgrade =
+                Upgrade::start(self.users[1], cluster.fork_random(), mixed_rounds).await?;
             for _ in 0..=mixed_rounds {
                 upgrade.replace_builds(&mut cluster).await?;
                 upgrade.try_level().await?;
@@ -25,7 +26,8 @@ impl Stage<'_> {
 
     /// Requires that the old build refuses to run on a node after the upgrade is finalized.
     ///
-    /// Stops the node with a fault, and starts the old build, which must exit with a message that names both format levels. Then starts the new build again.
+    /// Stops the node with a fault, and starts the old build, which must exit with a message that
+    /// names both format levels. Then starts the new build again.
     pub async fn expect_old_build_ends(&self, kind: FaultKind, node: Nodes) {
         let check = async |cluster: &mut TestCluster, node| {
             cluster.inject(Fault::new(kind, node)).await?;
@@ -35,8 +37,11 @@ impl Stage<'_> {
             let reason = member.run_until_it_ends().await?;
             member.build.levels = LevelRange::WITH_TRIAL;
 
-            let expected_texts =
-                [LevelRange::default().to_string(), format!(" {}", FormatLevel::TRIAL), "newer release".to_owned()];
+            let expected_texts = [
+                LevelRange::default().to_string(),
+                format!(" {}", FormatLevel::TRIAL),
+                "newer release".to_owned(),
+            ];
             if !expected_texts.iter().all(|text| reason.contains(text)) {
                 return Err(format!("{node} exited for another reason: {reason}").into());
             }

@@ -5,7 +5,9 @@ use crate::check::history::Outcome;
 use crate::check::verdict::{Failure, Verdict};
 use crate::world::random::Random;
 use dfs_core::checksum::Digest;
-use dfs_core::id::{ChunkId, ChunkIndex, GroupIndex, NodeId, OperationId, RequestId, Role, UploadNonce};
+use dfs_core::id::{
+    ChunkId, ChunkIndex, GroupIndex, NodeId, OperationId, RequestId, Role, UploadNonce,
+};
 use dfs_core::limit::CHUNK_BYTES_MAX;
 use dfs_core::location::Domains;
 use dfs_core::name::FileName;
@@ -15,10 +17,13 @@ use dfs_core::time::FileTime;
 use dfs_core::token::CopyProof;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::Request;
-use dfs_core::wire::chunk::{HeldChunkList, HeldChunks, ReadAnswer, ReadChunk, WriteAnswer, WriteChunk};
+use dfs_core::wire::chunk::{
+    HeldChunkList, HeldChunks, ReadAnswer, ReadChunk, WriteAnswer, WriteChunk,
+};
 use dfs_core::wire::metadata::{
-    ChunkReport, Commit, CommitTarget, CreateBlob, CreatedBlob, Expect, FileAttributes, FilePath, GroupPlacement,
-    Leadership, PrepareBlob, RequestKey, ShowTime, SmallUpload, UploadTarget, UploadedBytes,
+    ChunkReport, Commit, CommitTarget, CreateBlob, CreatedBlob, Expect, FileAttributes, FilePath,
+    GroupPlacement, Leadership, PrepareBlob, RequestKey, ShowTime, SmallUpload, UploadTarget,
+    UploadedBytes,
 };
 use dfs_transport::exchange::CallError;
 use dfs_transport::peers::Destination;
@@ -39,12 +44,15 @@ impl CheckedUser<'_> {
         // Skip the attack if the file has no chunks or cannot be located now.
         let Ok(info) = client.tree().stat(name.clone()).await else { return Ok(()) };
         let Some(blob) = info.blob else { return Ok(()) };
-        let Ok(page) = client.tree().locate_page(info.inode, blob, GroupIndex(0)).await else { return Ok(()) };
+        let Ok(page) = client.tree().locate_page(info.inode, blob, GroupIndex(0)).await else {
+            return Ok(());
+        };
         let Some(group) = page.groups.first() else { return Ok(()) };
 
         let index = ChunkIndex(0);
         for (node, token) in page.addresses.iter().zip(page.tokens) {
-            let destination = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
+            let destination =
+                Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
 
             let mut other_blob = group.blob;
             other_blob.number.0 += 1;
@@ -61,11 +69,17 @@ impl CheckedUser<'_> {
 
             let chunk = ChunkId { blob: other_blob, index };
             let read = ReadChunk { chunk, epoch: group.epoch, offset: 0, length: 1, token };
-            let write = WriteChunk { placement: placement.clone(), index, length: 1_000, patience_ms: 1_000 };
+            let write = WriteChunk {
+                placement: placement.clone(),
+                index,
+                length: 1_000,
+                patience_ms: 1_000,
+            };
 
             self.expect_refusal::<_, ReadAnswer>(&destination, &read).await?;
             self.expect_refusal::<_, WriteAnswer>(&destination, &write).await?;
-            self.expect_refusal::<_, HeldChunkList>(&destination, &HeldChunks { placement }).await?;
+            self.expect_refusal::<_, HeldChunkList>(&destination, &HeldChunks { placement })
+                .await?;
         }
 
         self.log("attack", name, start, Outcome::Failed, "refused".to_owned());
@@ -76,10 +90,13 @@ impl CheckedUser<'_> {
     ///
     /// Every storage node must refuse these writes.
     pub async fn stretch_placement(&self, random: &mut Random) -> Verdict {
-        let Ok(Leadership { leader: Some(leader), .. }) = self.user.client().admin().who_leads().await else {
+        let Ok(Leadership { leader: Some(leader), .. }) =
+            self.user.client().admin().who_leads().await
+        else {
             return Ok(());
         };
-        let destination = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
+        let destination =
+            Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
 
         let create = CreateBlob {
             nonce: UploadNonce(random.number().into()),
@@ -90,7 +107,9 @@ impl CheckedUser<'_> {
             size_hint: None,
             source_time: None,
         };
-        let Ok(CreatedBlob { first_group: Some(original), .. }) = self.user.call_at(&destination, &create).await else {
+        let Ok(CreatedBlob { first_group: Some(original), .. }) =
+            self.user.call_at(&destination, &create).await
+        else {
             return Ok(());
         };
 
@@ -114,7 +133,10 @@ impl CheckedUser<'_> {
             ),
             (
                 ChunkIndex(0),
-                GroupPlacement { domains: (1..=8).map(|id| Domains([id; 3])).collect(), ..original.clone() },
+                GroupPlacement {
+                    domains: (1..=8).map(|id| Domains([id; 3])).collect(),
+                    ..original.clone()
+                },
             ),
             (ChunkIndex(0), GroupPlacement { chunk_size: largest_size, ..original.clone() }),
             (ChunkIndex(0), GroupPlacement { nodes, ..original.clone() }),
@@ -122,7 +144,11 @@ impl CheckedUser<'_> {
 
         for (index, placement) in forgeries {
             let Some((primary, _)) = placement.primary_and_replicas(index) else { continue };
-            let destination = Destination { address: primary.address, role: Role::Storage, node: Some(primary.node) };
+            let destination = Destination {
+                address: primary.address,
+                role: Role::Storage,
+                node: Some(primary.node),
+            };
             let write = WriteChunk { placement, index, length: 1_000, patience_ms: 1_000 };
             self.expect_refusal::<_, WriteAnswer>(&destination, &write).await?;
         }
@@ -132,24 +158,41 @@ impl CheckedUser<'_> {
 
     /// Commits two small files without sending their data. The leader must refuse both.
     ///
-    /// The first has forged proofs of its replicas. The second also claims the number of another blob.
+    /// The first has forged proofs of its replicas. The second also claims the number of another
+    /// blob.
     pub async fn invent_small_files(&self, random: &mut Random) -> Verdict {
-        let Ok(Leadership { leader: Some(leader), .. }) = self.user.client().admin().who_leads().await else {
+        let Ok(Leadership { leader: Some(leader), .. }) =
+            self.user.client().admin().who_leads().await
+        else {
             return Ok(());
         };
-        let destination = Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
+        let destination =
+            Destination { address: leader.address, role: Role::Metadata, node: Some(leader.node) };
 
         let path = FilePath::from(FileName::new("attack")?);
         let chunk_size = ChunkSize::default();
         let length = 9;
-        let prepare =
-            PrepareBlob { target: UploadTarget::Replace(path.clone()), chunk_size, replication: None, size: length };
+        let prepare = PrepareBlob {
+            target: UploadTarget::Replace(path.clone()),
+            chunk_size,
+            replication: None,
+            size: length,
+        };
         let Ok(prepared) = self.user.call_at(&destination, &prepare).await else { return Ok(()) };
-        let Ok(first_tried) = self.user.call_at(&destination, &ShowTime {}).await else { return Ok(()) };
+        let Ok(first_tried) = self.user.call_at(&destination, &ShowTime {}).await else {
+            return Ok(());
+        };
 
-        let holders: Vec<NodeId> = prepared.placement.nodes.iter().map(|assigned| assigned.node).collect();
+        let holders: Vec<NodeId> =
+            prepared.placement.nodes.iter().map(|assigned| assigned.node).collect();
         let proofs = vec![CopyProof::default(); holders.len()];
-        let chunk = ChunkReport { index: ChunkIndex(0), length, checksum: Digest::of(b"invented"), holders, proofs };
+        let chunk = ChunkReport {
+            index: ChunkIndex(0),
+            length,
+            checksum: Digest::of(b"invented"),
+            holders,
+            proofs,
+        };
         let forged_upload = SmallUpload { prepared, chunk_size, chunk };
 
         let mut stolen_upload = forged_upload.clone();
@@ -161,11 +204,14 @@ impl CheckedUser<'_> {
             let target = CommitTarget::Path(path.clone(), FileAttributes::from(time).into());
             let upload = Some(UploadedBytes::Small(Box::new(upload)));
             let commit = Commit { upload, ..Commit::whole(target, Expect::Any, length.into()) };
-            let request = RequestKey { id, first_tried, time, operation: OperationId(0), session: None }.of(commit);
+            let request =
+                RequestKey { id, first_tried, time, operation: OperationId(0), session: None }
+                    .of(commit);
 
             match self.user.call_at(&destination, &request).await {
                 Ok(info) => {
-                    let detail = format!("the leader has stored a file without its bytes: {info:?}");
+                    let detail =
+                        format!("the leader has stored a file without its bytes: {info:?}");
                     return Err(Failure::correctness(TOKENS_ARE_CHECKED, detail).into());
                 }
                 Err(CallError::Refused(_)) => self.shared.tally.checked(TOKENS_ARE_CHECKED, 1),
@@ -189,11 +235,15 @@ impl CheckedUser<'_> {
 
         match result {
             Ok(answer) => {
-                let detail = format!("{destination:?} answered the unauthorized request {} with {answer:?}", R::METHOD);
+                let detail = format!(
+                    "{destination:?} answered the unauthorized request {} with {answer:?}",
+                    R::METHOD
+                );
                 Err(Failure::correctness(TOKENS_ARE_CHECKED, detail).into())
             }
             Err(CallError::Refused(Refusal::ChunkMissing | Refusal::ChunkDamaged)) => {
-                let detail = format!("{destination:?} looked up a chunk for an unauthorized request");
+                let detail =
+                    format!("{destination:?} looked up a chunk for an unauthorized request");
                 Err(Failure::correctness(TOKENS_ARE_CHECKED, detail).into())
             }
             Err(_) => Ok(()),

@@ -1,8 +1,11 @@
 //! Files that are not the result of a single upload.
 //!
-//! These are logs that all users append to, documents that are edited and merged, copies, and hard links.
+//! These are logs that all users append to, documents that are edited and merged, copies, and hard
+//! links.
 //!
-//! The linearizability check does not model these operations, so these files have separate names, and this module checks their content. In a log, every acknowledged append must be at the offset that its reply reported, and every byte must belong to one append.
+//! The linearizability check does not model these operations, so these files have separate names,
+//! and this module checks their content. In a log, every acknowledged append must be at the offset
+//! that its reply reported, and every byte must belong to one append.
 
 mod document;
 
@@ -67,18 +70,27 @@ fn bytes_of(content: Content) -> Vec<u8> {
 
 /// Checks that a log consists of whole appends, each at its acknowledged offset.
 ///
-/// `before_read` and `after_read` are the appends that were known when the read began and when it ended.
-fn check_log(log: &[u8], before_read: &[AppendedBlock], after_read: &[AppendedBlock]) -> Result<(), String> {
+/// `before_read` and `after_read` are the appends that were known when the read began and when it
+/// ended.
+fn check_log(
+    log: &[u8],
+    before_read: &[AppendedBlock],
+    after_read: &[AppendedBlock],
+) -> Result<(), String> {
     // The log must include every append that was acknowledged before the read.
     for block in before_read {
         if let Some(end) = block.end
             && end > log.len() as u64
         {
-            return Err(format!("it has {} bytes, and an append was acknowledged up to byte {end}", log.len()));
+            return Err(format!(
+                "it has {} bytes, and an append was acknowledged up to byte {end}",
+                log.len()
+            ));
         }
     }
 
-    // Walk through the log, and identify each append by its first bytes. No append may appear twice.
+    // Walk through the log, and identify each append by its first bytes. No append may appear
+    // twice.
     let mut unmatched_blocks = after_read.to_vec();
     let mut offset = 0;
     while offset < log.len() {
@@ -112,7 +124,9 @@ impl CheckedUser<'_> {
     pub async fn compose(&self, own_file: Option<&FileName>, random: &mut Random) -> Verdict {
         let log = FileName::new(format!("logs/{}", random.within(1..=LOGS)))?;
         match (random.within(0..=9), own_file) {
-            (0..=4, _) => self.append(&log, random.within(BLOCK_BYTES_MIN..=2 * u64::from(CHUNK_BYTES))).await,
+            (0..=4, _) => {
+                self.append(&log, random.within(BLOCK_BYTES_MIN..=2 * u64::from(CHUNK_BYTES))).await
+            }
             (5, _) => self.read_log(&log, false).await,
             (6..=7, Some(own_file)) => self.copy(own_file).await,
             (8, _) => self.restore(random).await,
@@ -129,7 +143,9 @@ impl CheckedUser<'_> {
 
         let request = self.composed_request(log, Replace::Append)?;
         let start = Instant::now();
-        let result = self.run_with_timeout("append", log, self.user.client().upload(content.source(), request)).await?;
+        let result = self
+            .run_with_timeout("append", log, self.user.client().upload(content.source(), request))
+            .await?;
         let (outcome, message) = match result {
             Ok(info) => {
                 let mut logs = composed.logs.borrow_mut();
@@ -148,12 +164,21 @@ impl CheckedUser<'_> {
     }
 
     /// Returns an upload request with small chunks and a fixed modification time.
-    fn composed_request<'a>(&self, name: &FileName, replace: Replace) -> Result<UploadRequest<'a>, AnyError> {
+    fn composed_request<'a>(
+        &self,
+        name: &FileName,
+        replace: Replace,
+    ) -> Result<UploadRequest<'a>, AnyError> {
         let chunk_size = ChunkSize::try_from(CHUNK_BYTES)?;
-        Ok(UploadRequest { replace, chunk_size: Some(chunk_size), ..UploadRequest::new(name.clone(), WallTime(1)) })
+        Ok(UploadRequest {
+            replace,
+            chunk_size: Some(chunk_size),
+            ..UploadRequest::new(name.clone(), WallTime(1))
+        })
     }
 
-    /// Reads a whole file. A read error fails the run if `must_succeed`, and otherwise yields `None`.
+    /// Reads a whole file. A read error fails the run if `must_succeed`, and otherwise yields
+    /// `None`.
     async fn read_composed(
         &self,
         name: &FileName,
@@ -178,10 +203,13 @@ impl CheckedUser<'_> {
         let blocks = || self.shared.composed.logs.borrow().get(log).cloned().unwrap_or_default();
         let before_read = blocks();
         let must_exist = before_read.iter().any(|block| block.end.is_some());
-        let Some((_, bytes)) = self.read_composed(log, must_succeed && must_exist).await? else { return Ok(()) };
+        let Some((_, bytes)) = self.read_composed(log, must_succeed && must_exist).await? else {
+            return Ok(());
+        };
 
         self.shared.tally.checked(BYTES_ARE_CORRECT, 1);
-        Ok(check_log(&bytes, &before_read, &blocks()).map_err(|detail| content_failure(log, detail))?)
+        Ok(check_log(&bytes, &before_read, &blocks())
+            .map_err(|detail| content_failure(log, detail))?)
     }
 
     /// Copies a file to a new name, and records the content that the copy must have.
@@ -191,7 +219,8 @@ impl CheckedUser<'_> {
         let new_name = FileName::new(format!("copies/{number}"))?;
 
         let start = Instant::now();
-        let request = self.user.client().tree().copy(source.clone(), new_name.clone(), Replace::Never);
+        let request =
+            self.user.client().tree().copy(source.clone(), new_name.clone(), Replace::Never);
         let (outcome, message) = match self.run_with_timeout("copy", source, request).await? {
             Ok(info) => {
                 let (_, content) = self.content(&FileInfo { name: source.clone(), ..info })?;
@@ -211,7 +240,8 @@ impl CheckedUser<'_> {
     /// Sometimes creates a hard link to the copy first.
     async fn restore(&self, random: &mut Random) -> Verdict {
         let composed = &self.shared.composed;
-        // Take the copy out of the map, so that no other user deletes it and no check expects it to exist.
+        // Take the copy out of the map, so that no other user deletes it and no check expects it to
+        // exist.
         let Some((copy, content)) = composed.copies.borrow_mut().pop_last() else { return Ok(()) };
         if random.chance(300_000) {
             self.link(&copy, content).await?;
@@ -219,21 +249,26 @@ impl CheckedUser<'_> {
 
         let tree = self.user.client().tree();
         let start = Instant::now();
-        let deleted_file = match self.run_with_timeout("delete", &copy, tree.delete(copy.clone(), None)).await? {
-            Ok(deleted_file) => deleted_file,
-            Err(error @ ClientError::NotFound { .. }) => return Err(content_failure(&copy, error).into()),
-            Err(error) => {
-                self.log("delete", &copy, start, Outcome::Unknown, error.to_string());
-                return Ok(());
-            }
-        };
+        let deleted_file =
+            match self.run_with_timeout("delete", &copy, tree.delete(copy.clone(), None)).await? {
+                Ok(deleted_file) => deleted_file,
+                Err(error @ ClientError::NotFound { .. }) => {
+                    return Err(content_failure(&copy, error).into());
+                }
+                Err(error) => {
+                    self.log("delete", &copy, start, Outcome::Unknown, error.to_string());
+                    return Ok(());
+                }
+            };
 
         if random.chance(200_000) {
-            let (outcome, message) =
-                match self.run_with_timeout("purge", &copy, tree.purge(copy.as_bytes(), true)).await? {
-                    Ok(purged) => (Outcome::Done, format!("{} files", purged.files)),
-                    Err(error) => (Outcome::Unknown, error.to_string()),
-                };
+            let (outcome, message) = match self
+                .run_with_timeout("purge", &copy, tree.purge(copy.as_bytes(), true))
+                .await?
+            {
+                Ok(purged) => (Outcome::Done, format!("{} files", purged.files)),
+                Err(error) => (Outcome::Unknown, error.to_string()),
+            };
             self.log("purge", &copy, start, outcome, message);
             return Ok(());
         }
@@ -251,7 +286,9 @@ impl CheckedUser<'_> {
                 composed.copies.borrow_mut().insert(copy.clone(), content);
                 (Outcome::Done, format!("file {}", info.inode))
             }
-            Err(error @ ClientError::NotFound { .. }) => return Err(content_failure(&copy, error).into()),
+            Err(error @ ClientError::NotFound { .. }) => {
+                return Err(content_failure(&copy, error).into());
+            }
             Err(error) => (Outcome::Unknown, error.to_string()),
         };
 
@@ -264,9 +301,12 @@ impl CheckedUser<'_> {
         let composed = &self.shared.composed;
         let tree = self.user.client().tree();
         let start = Instant::now();
-        let new_name = FileName::new(format!("links/{}", composed.draw_content(0).seed - FIRST_SEED))?;
+        let new_name =
+            FileName::new(format!("links/{}", composed.draw_content(0).seed - FIRST_SEED))?;
 
-        let request = async { tree.link(tree.stat(copy.clone()).await?.inode, new_name.clone(), false).await };
+        let request = async {
+            tree.link(tree.stat(copy.clone()).await?.inode, new_name.clone(), false).await
+        };
         let (outcome, message) = match self.run_with_timeout("link", copy, request).await? {
             Ok(_) => {
                 composed.links.borrow_mut().insert(new_name.clone(), content);

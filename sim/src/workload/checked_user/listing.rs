@@ -14,14 +14,19 @@ use tokio::time::Instant;
 /// Name of the guarantee that listings are sorted and have no duplicates.
 pub const LISTINGS_ARE_ORDERED: &str = "listings-are-ordered";
 
-/// Maximum number of entries in a page of a listing. It is small, so that listings have several pages.
+/// Maximum number of entries in a page of a listing. It is small, so that listings have several
+/// pages.
 const PAGE_ENTRIES: u32 = 3;
 
 impl CheckedUser<'_> {
     /// Lists all files whose names begin with `prefix`.
     ///
     /// Records for the linearizability check whether the listing contains each of `names`.
-    pub async fn list(&self, prefix: &FileName, names: &[FileName]) -> Result<OperationResult, AnyError> {
+    pub async fn list(
+        &self,
+        prefix: &FileName,
+        names: &[FileName],
+    ) -> Result<OperationResult, AnyError> {
         let list_all = async {
             let mut files = Vec::new();
             let mut listing = self.user.client().tree().list(prefix.as_bytes());
@@ -36,8 +41,13 @@ impl CheckedUser<'_> {
 
     /// Lists the files and directories directly in `directory`.
     ///
-    /// Records for the linearizability check whether the listing contains each of the files `names`.
-    pub async fn list_level(&self, directory: &FileName, names: &[FileName]) -> Result<OperationResult, AnyError> {
+    /// Records for the linearizability check whether the listing contains each of the files
+    /// `names`.
+    pub async fn list_level(
+        &self,
+        directory: &FileName,
+        names: &[FileName],
+    ) -> Result<OperationResult, AnyError> {
         let mut directories = Vec::new();
         let mut entry_names: Vec<NameBytes> = Vec::new();
         let list_all = async {
@@ -45,7 +55,8 @@ impl CheckedUser<'_> {
             loop {
                 let prefix = directory.prefix();
                 let after = entry_names.last().cloned();
-                let request = ListLevel { start: InodeId::ROOT, prefix, after, limit: PAGE_ENTRIES };
+                let request =
+                    ListLevel { start: InodeId::ROOT, prefix, after, limit: PAGE_ENTRIES };
                 let page = self.user.client().tree().list_level_page(&request).await?;
 
                 for entry in page.entries {
@@ -73,7 +84,10 @@ impl CheckedUser<'_> {
         };
         match directories.iter().find(|directory| !has_written_file(directory)) {
             Some(unexpected_directory) => {
-                let detail = format!("directory {unexpected_directory} exists, but no file was ever written below it");
+                let detail = format!(
+                    "directory {unexpected_directory} exists, but no file was ever written below \
+                     it"
+                );
                 Err(Failure::correctness(ONLY_WRITTEN_DATA_IS_SEEN, detail).into())
             }
             None => Ok(result),
@@ -87,7 +101,8 @@ impl CheckedUser<'_> {
         let list_all = async {
             let mut after = None;
             loop {
-                let request = ListUploads { prefix: prefix.to_string().into(), after, limit: PAGE_ENTRIES };
+                let request =
+                    ListUploads { prefix: prefix.to_string().into(), after, limit: PAGE_ENTRIES };
                 let page = self.user.client().tree().list_uploads_page(&request).await?;
                 after = page.next_after();
                 uploads.extend(page.uploads);
@@ -103,7 +118,8 @@ impl CheckedUser<'_> {
             uploads.iter().map(|upload| (&upload.name, Reverse(upload.blob))).collect();
         self.check_order(&sort_keys)?;
 
-        let is_unknown = |upload: &&OpenUpload| !self.shared.oracle.has_upload(&upload.name, upload.size_hint);
+        let is_unknown =
+            |upload: &&OpenUpload| !self.shared.oracle.has_upload(&upload.name, upload.size_hint);
         if let Some(upload) = uploads.iter().find(is_unknown) {
             let detail = format!("there is an open upload that no user began: {upload:?}");
             return Err(Failure::correctness(ONLY_WRITTEN_DATA_IS_SEEN, detail).into());

@@ -13,15 +13,25 @@ use tokio::time::Instant;
 impl CheckedUser<'_> {
     /// Moves a file, or a directory with everything below it.
     ///
-    /// The linearizability check does not model moves, so each moved file is recorded as a deletion of the old name and a creation of the new one. If the outcome is unknown, the new name may have any content that the old name ever had. This is only correct if no other user writes the old names meanwhile.
-    pub async fn rename(&self, from: &FileName, to: &FileName) -> Result<OperationResult, AnyError> {
+    /// The linearizability check does not model moves, so each moved file is recorded as a deletion
+    /// of the old name and a creation of the new one. If the outcome is unknown, the new name may
+    /// have any content that the old name ever had. This is only correct if no other user writes
+    /// the old names meanwhile.
+    pub async fn rename(
+        &self,
+        from: &FileName,
+        to: &FileName,
+    ) -> Result<OperationResult, AnyError> {
         let start = Instant::now();
 
-        // Announce the move of each file to the oracle. If no file is below `from`, treat `from` itself as a file.
+        // Announce the move of each file to the oracle. If no file is below `from`, treat `from`
+        // itself as a file.
         let mut files = Vec::new();
         for old_name in self.shared.oracle.acknowledged_below(from) {
             let suffix = old_name.to_string().split_off(from.to_string().len());
-            files.push(self.shared.oracle.begin_move(&old_name, &FileName::new(format!("{to}{suffix}"))?));
+            files.push(
+                self.shared.oracle.begin_move(&old_name, &FileName::new(format!("{to}{suffix}"))?),
+            );
         }
         if files.is_empty() {
             files.push(self.shared.oracle.begin_move(from, to));
@@ -36,12 +46,15 @@ impl CheckedUser<'_> {
             Err(ClientError::NotFound { .. }) => (Outcome::NotFound, "not found".to_owned()),
             Err(error @ ClientError::NameExists { .. }) => (Outcome::Exists, error.to_string()),
             Err(
-                error @ ClientError::Refused(Refusal::NameConflict | Refusal::NameTooLong | Refusal::MoveIntoItself),
+                error @ ClientError::Refused(
+                    Refusal::NameConflict | Refusal::NameTooLong | Refusal::MoveIntoItself,
+                ),
             ) => (Outcome::Failed, error.to_string()),
             Err(error) => (Outcome::Unknown, error.to_string()),
         };
 
-        if matches!(result, Ok(MovedName::Directory)) && files.iter().any(|file| file.from == *from) {
+        if matches!(result, Ok(MovedName::Directory)) && files.iter().any(|file| file.from == *from)
+        {
             let detail = format!("{from} was moved as a directory, but there is no file below it");
             return Err(Failure::correctness(ONLY_WRITTEN_DATA_IS_SEEN, detail).into());
         }
@@ -49,7 +62,9 @@ impl CheckedUser<'_> {
         // Report each file's outcome to the history and the oracle.
         for file in files {
             let moved_file = match &result {
-                Ok(MovedName::File(info)) => Some(AcknowledgedFile::of(self.content(info)?.0, info)),
+                Ok(MovedName::File(info)) => {
+                    Some(AcknowledgedFile::of(self.content(info)?.0, info))
+                }
                 _ => file.kept.clone(),
             };
             let observe = |name: &FileName, operation, outcome| {
@@ -59,7 +74,11 @@ impl CheckedUser<'_> {
             match (outcome, moved_file) {
                 (Outcome::Done, Some(moved_file)) => {
                     observe(&file.from, Operation::Delete, Outcome::Done);
-                    observe(&file.to, Operation::Create { content: moved_file.content }, Outcome::Done);
+                    observe(
+                        &file.to,
+                        Operation::Create { content: moved_file.content },
+                        Outcome::Done,
+                    );
                     self.shared.oracle.move_acknowledged(&file, moved_file);
                 }
                 (Outcome::NotFound, _) => {
@@ -74,7 +93,11 @@ impl CheckedUser<'_> {
                 _ => {
                     observe(&file.from, Operation::Delete, Outcome::Unknown);
                     for content in &file.contents {
-                        observe(&file.to, Operation::Create { content: *content }, Outcome::Unknown);
+                        observe(
+                            &file.to,
+                            Operation::Create { content: *content },
+                            Outcome::Unknown,
+                        );
                     }
                 }
             }

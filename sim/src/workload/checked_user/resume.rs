@@ -27,7 +27,8 @@ impl ResumeProgress {
         self.durable.load(Ordering::Relaxed).saturating_sub(self.reused())
     }
 
-    /// Returns the number of bytes that were not sent again, because an earlier upload had already stored them.
+    /// Returns the number of bytes that were not sent again, because an earlier upload had already
+    /// stored them.
     pub fn reused(&self) -> u64 {
         self.reused.load(Ordering::Relaxed)
     }
@@ -52,15 +53,25 @@ impl Progress for ResumeProgress {
 }
 
 impl CheckedUser<'_> {
-    /// Repeats the latest upload under this name, from the same source. Fails if there was no upload.
-    pub async fn upload_again(&self, name: &FileName) -> Result<(OperationResult, ResumeProgress), AnyError> {
-        let attempt = self.shared.oracle.repeat_upload(name).ok_or_else(|| format!("{name} was never uploaded"))?;
+    /// Repeats the latest upload under this name, from the same source. Fails if there was no
+    /// upload.
+    pub async fn upload_again(
+        &self,
+        name: &FileName,
+    ) -> Result<(OperationResult, ResumeProgress), AnyError> {
+        let attempt = self
+            .shared
+            .oracle
+            .repeat_upload(name)
+            .ok_or_else(|| format!("{name} was never uploaded"))?;
         let progress = ResumeProgress::default();
         let result = self.send("upload", attempt, name, UploadMode::Plain, &progress).await?;
 
         let sent = progress.sent();
         let reused = progress.reused();
-        self.shared.trace.record("again", format_args!("{name}: {reused} bytes were stored, {sent} were sent"));
+        self.shared
+            .trace
+            .record("again", format_args!("{name}: {reused} bytes were stored, {sent} were sent"));
 
         Ok((result, progress))
     }

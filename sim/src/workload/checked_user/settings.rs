@@ -14,7 +14,8 @@ pub const SETTINGS_ARE_ATOMIC: &str = "settings-are-atomic";
 
 /// One of a few fixed combinations of failure detection timeouts, identified by its index.
 ///
-/// The timeouts determine when a silent storage node becomes suspect or dead. Simulated users switch between the combinations.
+/// The timeouts determine when a silent storage node becomes suspect or dead. Simulated users
+/// switch between the combinations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DetectionWindows(u64);
 
@@ -35,14 +36,20 @@ impl DetectionWindows {
 
     /// Returns the setting changes that switch to this combination.
     fn changes(self) -> Vec<SettingChange> {
-        DetectionWindows::ALL[self.0 as usize].map(|(key, value)| SettingChange { key, value }).to_vec()
+        DetectionWindows::ALL[self.0 as usize]
+            .map(|(key, value)| SettingChange { key, value })
+            .to_vec()
     }
 
     /// Returns the combination that `settings` contain, if any.
     fn of(settings: &ClusterSettings) -> Option<DetectionWindows> {
-        let is_in_effect =
-            |values: &[(SettingKey, u64); 3]| values.iter().all(|(key, value)| settings.get(*key) == *value);
-        DetectionWindows::ALL.iter().position(is_in_effect).map(|index| DetectionWindows(index as u64))
+        let is_in_effect = |values: &[(SettingKey, u64); 3]| {
+            values.iter().all(|(key, value)| settings.get(*key) == *value)
+        };
+        DetectionWindows::ALL
+            .iter()
+            .position(is_in_effect)
+            .map(|index| DetectionWindows(index as u64))
     }
 }
 
@@ -53,11 +60,14 @@ impl CheckedUser<'_> {
         changes: &[SettingChange],
     ) -> Result<Result<ClusterSettings, ClientError>, AnyError> {
         let request = self.user.client().admin().change_settings(changes.to_vec());
-        let result = self.run_with_timeout("settings", &FileName::new("settings")?, request).await?;
+        let result =
+            self.run_with_timeout("settings", &FileName::new("settings")?, request).await?;
 
         let outcome = if result.is_ok() { "done" } else { "refused" };
         self.shared.tally.operation("settings", outcome);
-        self.shared.trace.record("settings", format_args!("user-{} {changes:?}: {result:?}", self.number));
+        self.shared
+            .trace
+            .record("settings", format_args!("user-{} {changes:?}: {result:?}", self.number));
         Ok(result)
     }
 
@@ -87,7 +97,10 @@ impl CheckedUser<'_> {
         let name = recorded_name()?;
         let call = self.shared.history.invoke(self.number, &name, Operation::Read);
 
-        let outcome = match self.run_with_timeout("settings", &name, self.user.client().admin().settings()).await? {
+        let outcome = match self
+            .run_with_timeout("settings", &name, self.user.client().admin().settings())
+            .await?
+        {
             Ok(settings) => Outcome::Found(self.windows_of(&settings)?.0),
             Err(_) => Outcome::Unknown,
         };
@@ -100,12 +113,16 @@ impl CheckedUser<'_> {
     fn windows_of(&self, settings: &ClusterSettings) -> Result<DetectionWindows, Failure> {
         self.shared.tally.checked(SETTINGS_ARE_ATOMIC, 1);
         DetectionWindows::of(settings).ok_or_else(|| {
-            Failure::correctness(SETTINGS_ARE_ATOMIC, format!("no user set these windows: {settings:?}"))
+            Failure::correctness(
+                SETTINGS_ARE_ATOMIC,
+                format!("no user set these windows: {settings:?}"),
+            )
         })
     }
 }
 
-/// Returns the file name under which the history records changes and reads of the [`DetectionWindows`].
+/// Returns the file name under which the history records changes and reads of the
+/// [`DetectionWindows`].
 fn recorded_name() -> Result<FileName, AnyError> {
     Ok(FileName::new("detection windows")?)
 }

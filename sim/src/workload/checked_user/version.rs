@@ -15,7 +15,11 @@ pub const VERSIONS_ARE_NOT_MIXED: &str = "versions-are-not-mixed";
 
 impl CheckedUser<'_> {
     /// Reads one revision of a file in two halves, with a pause between them.
-    pub async fn read_in_halves(&self, name: &FileName, pause: Duration) -> Result<OperationResult, AnyError> {
+    pub async fn read_in_halves(
+        &self,
+        name: &FileName,
+        pause: Duration,
+    ) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
             let stat = self.user.client().tree().stat(name.clone());
             let result = match self.run_with_timeout("read", name, stat).await? {
@@ -23,11 +27,15 @@ impl CheckedUser<'_> {
                 Err(error) => Err(error),
             };
 
-            // The revision must stay readable, even if the file was deleted or replaced after the lookup.
-            if let Err(ClientError::NotFound { target: target @ (FileTarget::Inode(_) | FileTarget::Revision(_)) }) =
-                &result
+            // The revision must stay readable, even if the file was deleted or replaced after the
+            // lookup.
+            if let Err(ClientError::NotFound {
+                target: target @ (FileTarget::Inode(_) | FileTarget::Revision(_)),
+            }) = &result
             {
-                let detail = format!("{target} is gone, although it was deleted only after {name} was looked up");
+                let detail = format!(
+                    "{target} is gone, although it was deleted only after {name} was looked up"
+                );
                 return Err(Failure::correctness(VERSIONS_ARE_NOT_MIXED, detail).into());
             }
 
@@ -39,7 +47,11 @@ impl CheckedUser<'_> {
     /// Reads a file, and pauses after the first bytes.
     ///
     /// The client continues with the tokens that it obtained before the pause.
-    pub async fn read_with_pause(&self, name: &FileName, pause: Duration) -> Result<OperationResult, AnyError> {
+    pub async fn read_with_pause(
+        &self,
+        name: &FileName,
+        pause: Duration,
+    ) -> Result<OperationResult, AnyError> {
         self.record("read", name, Operation::Read, async {
             let client = self.user.client();
             let info = match client.tree().stat(name.clone()).await {
@@ -48,8 +60,10 @@ impl CheckedUser<'_> {
             };
 
             let mut checker = self.content(&info)?.1.checker();
-            let mut reader =
-                client.download(&info, &DownloadRequest { parallel: Some(1), ..DownloadRequest::default() })?;
+            let mut reader = client.download(
+                &info,
+                &DownloadRequest { parallel: Some(1), ..DownloadRequest::default() },
+            )?;
             if let Some(first_piece) = reader.next().await? {
                 checker.check(&first_piece);
             }
@@ -64,7 +78,8 @@ impl CheckedUser<'_> {
 
     /// Downloads and checks both halves of the revision `info`.
     ///
-    /// The outer error is a violated guarantee. The inner error is a failed read, which a fault can cause.
+    /// The outer error is a violated guarantee. The inner error is a failed read, which a fault can
+    /// cause.
     async fn read_halves(
         &self,
         name: &FileName,
@@ -97,10 +112,13 @@ impl CheckedUser<'_> {
 
             let mismatch = match checker.verdict() {
                 Err(wrong_byte) => wrong_byte.to_string(),
-                Ok(_) if file.revision() != info.revision() => format!("revision {} was read", file.revision()),
+                Ok(_) if file.revision() != info.revision() => {
+                    format!("revision {} was read", file.revision())
+                }
                 Ok(_) => continue,
             };
-            let detail = format!("{name} was read as revision {}, then: {mismatch}", info.revision());
+            let detail =
+                format!("{name} was read as revision {}, then: {mismatch}", info.revision());
             return Err(Failure::correctness(VERSIONS_ARE_NOT_MIXED, detail).into());
         }
 

@@ -1,6 +1,7 @@
 //! A model of how files behave through the client, a mount and S3, and a random test against it.
 //!
-//! `docs/FILES.md` describes the rules. The tests with real processes also include this file, so it uses only the standard library.
+//! `docs/FILES.md` describes the rules. The tests with real processes also include this file, so it
+//! uses only the standard library.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ pub const DIRECTORY_MODE: u32 = 0o750;
 pub const DIRECTORY_OWNER: (u32, u32) = (10, 20);
 /// The value of the ACL attribute after `setfacl --set u::rw,u:7:rw,g::r,o::-`.
 pub const ACL: [u8; 44] = [
-    2, 0, 0, 0, 1, 0, 6, 0, 255, 255, 255, 255, 2, 0, 6, 0, 7, 0, 0, 0, 4, 0, 4, 0, 255, 255, 255, 255, 16, 0, 6, 0,
-    255, 255, 255, 255, 32, 0, 0, 0, 255, 255, 255, 255,
+    2, 0, 0, 0, 1, 0, 6, 0, 255, 255, 255, 255, 2, 0, 6, 0, 7, 0, 0, 0, 4, 0, 4, 0, 255, 255, 255,
+    255, 16, 0, 6, 0, 255, 255, 255, 255, 32, 0, 0, 0, 255, 255, 255, 255,
 ];
 /// The user metadata keys that each PUT sets. A write removes `mtime`, which describes the content.
 pub const METADATA: [&str; 2] = ["mtime", "colour"];
@@ -33,7 +34,8 @@ const INTERFACES: [Interface; 3] = [Interface::Client, Interface::Mount, Interfa
 
 /// The kind of directory in which a test runs.
 ///
-/// The order matters: all places from `Bucket` on are buckets, and all from `Versioned` on have versioning.
+/// The order matters: all places from `Bucket` on are buckets, and all from `Versioned` on have
+/// versioning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     Plain,
@@ -49,8 +51,15 @@ pub enum Place {
 }
 
 impl Place {
-    pub const ALL: [Place; 7] =
-        [Place::Plain, Place::Quota, Place::Bucket, Place::Snapshots, Place::Mirrored, Place::Versioned, Place::Locked];
+    pub const ALL: [Place; 7] = [
+        Place::Plain,
+        Place::Quota,
+        Place::Bucket,
+        Place::Snapshots,
+        Place::Mirrored,
+        Place::Versioned,
+        Place::Locked,
+    ];
 
     /// Returns the name of the test directory for this place.
     pub fn directory(self) -> String {
@@ -63,7 +72,8 @@ impl Place {
 pub enum Kind {
     /// Writes a whole file.
     ///
-    /// A mount truncates the file, or creates it with mode 0644. The other interfaces specify neither a mode nor an owner.
+    /// A mount truncates the file, or creates it with mode 0644. The other interfaces specify
+    /// neither a mode nor an owner.
     Store,
     Append,
     /// Moves the file to the name `other`, and replaces any file there.
@@ -159,7 +169,8 @@ pub trait Interfaces {
 #[derive(Clone)]
 struct TrashEntry {
     facts: Facts,
-    /// True if the file was rewritten in the same inode. Restoring such an entry leaves it in the trash.
+    /// True if the file was rewritten in the same inode. Restoring such an entry leaves it in the
+    /// trash.
     is_same_inode: bool,
 }
 
@@ -184,7 +195,9 @@ impl Model {
             _ if refusal(place, interface, kind).is_some() => return false,
             (Kind::Undelete, old) => {
                 let trash = self.trash.entry(name).or_default();
-                let Some(TrashEntry { facts, is_same_inode }) = trash.last().cloned() else { return false };
+                let Some(TrashEntry { facts, is_same_inode }) = trash.last().cloned() else {
+                    return false;
+                };
 
                 // A version that is not the newest is restored by copying it.
                 if is_same_inode || (has_versions && old.is_some()) {
@@ -199,9 +212,11 @@ impl Model {
                 let is_same_inode = interface == Interface::Mount && !has_versions;
                 let mut facts = old.unwrap_or(match interface {
                     Interface::Mount => Facts { mode: 0o644, ..Facts::default() },
-                    Interface::Client | Interface::S3 => {
-                        Facts { mode: DIRECTORY_MODE & 0o666, owner: DIRECTORY_OWNER, ..Facts::default() }
-                    }
+                    Interface::Client | Interface::S3 => Facts {
+                        mode: DIRECTORY_MODE & 0o666,
+                        owner: DIRECTORY_OWNER,
+                        ..Facts::default()
+                    },
                 });
 
                 // A new inode loses all user metadata. A rewritten inode loses only `mtime`.
@@ -229,7 +244,9 @@ impl Model {
             }
             (Kind::Chmod, Some(facts)) => drop(self.files.insert(name, Facts { mode, ..facts })),
             (Kind::Chown, Some(facts)) => drop(self.files.insert(name, Facts { owner, ..facts })),
-            (Kind::SetAcl, Some(facts)) => drop(self.files.insert(name, Facts { mode: 0o660, has_acl: true, ..facts })),
+            (Kind::SetAcl, Some(facts)) => {
+                drop(self.files.insert(name, Facts { mode: 0o660, has_acl: true, ..facts }))
+            }
         }
 
         true
@@ -247,7 +264,12 @@ impl Model {
     }
 
     /// Compares the files `names` with the model through every interface, and then the usage.
-    async fn check(&self, interfaces: &mut impl Interfaces, place: Place, names: &[&str]) -> Result<(), String> {
+    async fn check(
+        &self,
+        interfaces: &mut impl Interfaces,
+        place: Place,
+        names: &[&str],
+    ) -> Result<(), String> {
         for interface in INTERFACES {
             // Skip S3 outside of buckets.
             if refusal(place, interface, Kind::Store).is_some() {
@@ -260,11 +282,16 @@ impl Model {
         }
 
         let file_bytes: u64 = self.files.values().map(|facts| facts.bytes.len() as u64).sum();
-        let older_version_bytes = if place >= Place::Versioned { self.stored_bytes - file_bytes } else { 0 };
+        let older_version_bytes =
+            if place >= Place::Versioned { self.stored_bytes - file_bytes } else { 0 };
         let expected = Usage { file_bytes, older_version_bytes };
 
         let actual = interfaces.usage().await?;
-        if actual == expected { Ok(()) } else { Err(format!("the usage is {actual:?} instead of {expected:?}")) }
+        if actual == expected {
+            Ok(())
+        } else {
+            Err(format!("the usage is {actual:?} instead of {expected:?}"))
+        }
     }
 }
 
@@ -300,7 +327,8 @@ async fn check_snapshots(
             for interface in INTERFACES {
                 // Snapshots are not visible through S3.
                 let facts = if interface == Interface::S3 { None } else { files.get(name) };
-                expect_file(interfaces, interface, &format!(".snapshots/{number}/{name}"), facts).await?;
+                expect_file(interfaces, interface, &format!(".snapshots/{number}/{name}"), facts)
+                    .await?;
             }
         }
     }
@@ -315,7 +343,15 @@ async fn check_snapshots(
 async fn check_read_only(target: &mut impl Interfaces, model: &Model) -> Result<(), String> {
     for (interface, kind, _) in CELLS {
         for [name, other] in [["a", "b"], ["b", "a"]] {
-            let operation = Operation { interface, kind, name, other, bytes: vec![1], mode: 0o700, owner: (9, 9) };
+            let operation = Operation {
+                interface,
+                kind,
+                name,
+                other,
+                bytes: vec![1],
+                mode: 0o700,
+                owner: (9, 9),
+            };
 
             // Deleting a missing key may succeed, as it does in S3, because it changes nothing.
             let is_change = kind != Kind::Delete || model.files.contains_key(name);
@@ -354,10 +390,12 @@ pub async fn run(
         }
         if place == Place::Mirrored && is_checkpoint {
             let result = model.check(interfaces.mirror().await?, place, &NAMES).await;
-            result.map_err(|error| format!("in the target {error}, after {}", history.join(", ")))?;
+            result
+                .map_err(|error| format!("in the target {error}, after {}", history.join(", ")))?;
         }
 
-        // Draw a cell. If it needs a file that does not exist, create the file and keep the cell for later.
+        // Draw a cell. If it needs a file that does not exist, create the file and keep the cell
+        // for later.
         let [name, other] = [["a", "b"], ["a", "b"], ["b", "a"]][random_below(3)];
         let index = random_below(cells.len());
         let (interface, kind) = match cells[index] {
@@ -377,14 +415,18 @@ pub async fn run(
         let result = match outcome {
             Ok(()) if !should_succeed => Err("it succeeds".to_owned()),
             Err(error) if should_succeed => Err(error),
-            _ if matches!(kind, Kind::Rename | Kind::Copy) => model.check(interfaces, place, &[name, other]).await,
+            _ if matches!(kind, Kind::Rename | Kind::Copy) => {
+                model.check(interfaces, place, &[name, other]).await
+            }
             _ => model.check(interfaces, place, &[name]).await,
         };
         result.map_err(|error| format!("{place:?}: {error}, after {}", history.join(", ")))?;
     }
 
     let result = match place {
-        Place::Snapshots => check_snapshots(interfaces, &snapshots, random_below(snapshots.len())).await,
+        Place::Snapshots => {
+            check_snapshots(interfaces, &snapshots, random_below(snapshots.len())).await
+        }
         Place::Mirrored => check_read_only(interfaces.mirror().await?, &model).await,
         _ => Ok(()),
     };

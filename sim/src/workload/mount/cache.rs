@@ -1,6 +1,7 @@
 //! The caches of the simulated kernel: names, attributes and pages.
 //!
-//! The kernel caches everything for as long as the file system allows, which is the worst case for consistency.
+//! The kernel caches everything for as long as the file system allows, which is the worst case for
+//! consistency.
 
 use dfs_core::range::FileSpan;
 use dfs_core::time::FileTime;
@@ -83,7 +84,8 @@ impl Caches {
         let number = entry.attributes.number;
         self.inode(number).entries += 1;
         self.update(&entry.attributes, entry.attributes_valid, request_version);
-        self.names.insert((directory, name.to_owned()), (number, Instant::now() + entry.name_valid));
+        self.names
+            .insert((directory, name.to_owned()), (number, Instant::now() + entry.name_valid));
         number
     }
 

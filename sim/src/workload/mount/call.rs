@@ -10,7 +10,8 @@ use std::ops::Range;
 pub enum Interface {
     MountA,
     MountB,
-    /// The plain client. It has no open files and no working directory, and creates missing parents.
+    /// The plain client. It has no open files and no working directory, and creates missing
+    /// parents.
     Client,
 }
 
@@ -48,7 +49,8 @@ impl Access {
 
 /// A system call, or a short sequence of them.
 ///
-/// Relative paths start at the working directory. By convention, directory names begin with `d`, and file names do not.
+/// Relative paths start at the working directory. By convention, directory names begin with `d`,
+/// and file names do not.
 #[derive(Clone, Debug)]
 pub enum Call {
     MakeDirectory(String),
@@ -102,7 +104,9 @@ impl Call {
             | Call::WriteFile(path, _)
             | Call::AppendFile(path, _) => vec![path],
             Call::Open(_, path, access) if access.writes() => vec![path],
-            Call::Rename(from, to) | Call::Exchange(from, to) | Call::Link(from, to) => vec![from, to],
+            Call::Rename(from, to) | Call::Exchange(from, to) | Call::Link(from, to) => {
+                vec![from, to]
+            }
             _ => Vec::new(),
         }
     }
@@ -131,9 +135,15 @@ impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Call::WriteFile(path, bytes) => write!(f, "WriteFile({path:?}, {} bytes)", bytes.len()),
-            Call::AppendFile(path, bytes) => write!(f, "AppendFile({path:?}, {} bytes)", bytes.len()),
-            Call::Write(descriptor, offset, bytes) => write!(f, "Write({descriptor}, {offset}, {} bytes)", bytes.len()),
-            Call::Open(descriptor, path, access) => write!(f, "Open({descriptor}, {path:?}, {:#o})", access.0),
+            Call::AppendFile(path, bytes) => {
+                write!(f, "AppendFile({path:?}, {} bytes)", bytes.len())
+            }
+            Call::Write(descriptor, offset, bytes) => {
+                write!(f, "Write({descriptor}, {offset}, {} bytes)", bytes.len())
+            }
+            Call::Open(descriptor, path, access) => {
+                write!(f, "Open({descriptor}, {path:?}, {:#o})", access.0)
+            }
             other => write!(f, "{other:?}"),
         }
     }
@@ -143,7 +153,9 @@ impl fmt::Debug for Reply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Reply::Done => f.write_str("done"),
-            Reply::Bytes(bytes) => write!(f, "{} bytes from {:02x?}", bytes.len(), &bytes[..bytes.len().min(4)]),
+            Reply::Bytes(bytes) => {
+                write!(f, "{} bytes from {:02x?}", bytes.len(), &bytes[..bytes.len().min(4)])
+            }
             Reply::Inode(number) => write!(f, "inode {number}"),
             Reply::Names(names) => write!(f, "{names:?}"),
         }

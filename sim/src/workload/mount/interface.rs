@@ -29,7 +29,11 @@ pub struct Interfaces<'w> {
 impl<'w> Interfaces<'w> {
     /// Creates the directory `root`, and mounts it on the machines of the first two users.
     pub async fn start(users: [&'w User; 3], root: FileName) -> Result<Interfaces<'w>, AnyError> {
-        users[2].client().tree().make_directory(root.clone(), FileAttributes::from(FileTime(0))).await?;
+        users[2]
+            .client()
+            .tree()
+            .make_directory(root.clone(), FileAttributes::from(FileTime(0)))
+            .await?;
         let kernels = [mount(users[0], &root).await?.into(), mount(users[1], &root).await?.into()];
         Ok(Interfaces { root, users, kernels })
     }
@@ -56,7 +60,8 @@ impl<'w> Interfaces<'w> {
     async fn kill_and_remount(&self, user: &User, kernel: &mut Kernel) -> Result<Reply, Errno> {
         let new_kernel = mount(user, &self.root).await.map_err(|_| Errno::IO)?;
 
-        // Wait for running write-backs, because a commit in flight could take effect at any later time.
+        // Wait for running write-backs, because a commit in flight could take effect at any later
+        // time.
         let deadline = Instant::now() + STORE_TIMEOUT;
         while kernel.files().is_storing() {
             if Instant::now() >= deadline {
@@ -71,19 +76,26 @@ impl<'w> Interfaces<'w> {
 
     /// Returns true if a mount has dropped changes. Skips mounts that are busy with a call.
     pub fn has_lost_changes(&self) -> bool {
-        self.kernels.iter().any(|kernel| kernel.try_lock().is_ok_and(|kernel| kernel.files().losses() > 0))
+        self.kernels
+            .iter()
+            .any(|kernel| kernel.try_lock().is_ok_and(|kernel| kernel.files().losses() > 0))
     }
 
     /// Makes a call with the client library, as the equivalent command-line tool would.
     async fn execute_with_client(&self, user: &User, call: &Call) -> Result<Reply, ClientError> {
         let client = user.client();
         let tree = user.client().tree();
-        let name =
-            |path| FileName::new(components(path).fold(self.root.to_string(), |parent, name| parent + "/" + name));
+        let name = |path| {
+            FileName::new(
+                components(path).fold(self.root.to_string(), |parent, name| parent + "/" + name),
+            )
+        };
         let attributes = FileAttributes::from(FileTime(0));
 
         match call {
-            Call::MakeDirectory(path) => drop(tree.make_new_directory(name(path)?, attributes).await?),
+            Call::MakeDirectory(path) => {
+                drop(tree.make_new_directory(name(path)?, attributes).await?)
+            }
             Call::RemoveDirectory(path) => tree.remove_directory(name(path)?, false, None).await?,
             Call::Unlink(path) => drop(tree.delete(name(path)?, None).await?),
             Call::Rename(from, to) => {
@@ -95,21 +107,38 @@ impl<'w> Interfaces<'w> {
                 let paths = [name(first)?.into(), name(second)?.into()];
                 tree.exchange(ExchangeNames { paths, expected: None }).await?;
             }
-            Call::Link(from, to) => drop(tree.link(tree.stat(name(from)?).await?.inode, name(to)?, false).await?),
+            Call::Link(from, to) => {
+                drop(tree.link(tree.stat(name(from)?).await?.inode, name(to)?, false).await?)
+            }
             Call::Identify(path) => return Ok(Reply::Inode(tree.stat(name(path)?).await?.inode.0)),
-            Call::ReadFile(path) => return Ok(Reply::Bytes(client.get(&name(path)?.to_string()).await?.into())),
-            Call::AppendFile(path, bytes) => drop(client.append(&name(path)?.to_string(), &bytes[..]).await?),
+            Call::ReadFile(path) => {
+                return Ok(Reply::Bytes(client.get(&name(path)?.to_string()).await?.into()));
+            }
+            Call::AppendFile(path, bytes) => {
+                drop(client.append(&name(path)?.to_string(), &bytes[..]).await?)
+            }
             Call::WriteFile(path, bytes) => {
-                let request = UploadRequest { replace: Replace::Any, ..UploadRequest::new(name(path)?, attributes) };
+                let request = UploadRequest {
+                    replace: Replace::Any,
+                    ..UploadRequest::new(name(path)?, attributes)
+                };
                 client.upload(ReaderSource(&bytes[..]), request).await?;
             }
             Call::List(path) => {
-                let request = ListLevel { start: InodeId::ROOT, prefix: name(path)?.prefix(), after: None, limit: 100 };
+                let request = ListLevel {
+                    start: InodeId::ROOT,
+                    prefix: name(path)?.prefix(),
+                    after: None,
+                    limit: 100,
+                };
                 let base_name = |entry: ListEntry| {
-                    entry.text().to_string()[request.prefix.len()..].trim_end_matches('/').to_owned()
+                    entry.text().to_string()[request.prefix.len()..]
+                        .trim_end_matches('/')
+                        .to_owned()
                 };
 
-                let names = tree.list_level_page(&request).await?.entries.into_iter().map(base_name);
+                let names =
+                    tree.list_level_page(&request).await?.entries.into_iter().map(base_name);
                 return Ok(Reply::Names(names.filter(|name| !name.is_empty()).collect()));
             }
             Call::ChangeDirectory(path) if path == "/" => {}
@@ -133,12 +162,14 @@ pub async fn mount(user: &User, root: &FileName) -> Result<Kernel, MountError> {
         refuses_programs: false,
         // No temporary files are needed, because the programs' dirty data fits in memory.
         temporary_directory: "/nonexistent".into(),
-        // Keep the cache tiny, so that the mount evicts many inodes that the kernel still references.
+        // Keep the cache tiny, so that the mount evicts many inodes that the kernel still
+        // references.
         inode_cache_bytes: 32 * 1024,
         timeout: Duration::from_secs(30),
     };
 
-    // Give the mount its own scope, so that its failure affects neither the user's process nor the next mount.
+    // Give the mount its own scope, so that its failure affects neither the user's process nor the
+    // next mount.
     let world = user.world().with_scope(user.world().scope.with_new_owner());
     Ok(Kernel::new(FileSystem::start(&world, user.client().clone(), settings).await?))
 }

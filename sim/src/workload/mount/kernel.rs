@@ -1,9 +1,11 @@
 //! A simulated kernel that turns one process's system calls into FUSE requests.
 //!
-//! It sends the same requests as Linux. Use [`Program`] for several processes that share the kernel's caches.
+//! It sends the same requests as Linux. Use [`Program`] for several processes that share the
+//! kernel's caches.
 //!
-//! Source: `fs/namei.c` and `fs/fuse/` of Linux 6, with `default_permissions` and `FUSE_AUTO_INVAL_DATA`, and without a write-back
-//! cache. Deliberately absent: permissions, symbolic links and mappings.
+//! Source: `fs/namei.c` and `fs/fuse/` of Linux 6, with `default_permissions` and
+//! `FUSE_AUTO_INVAL_DATA`, and without a write-back cache. Deliberately absent: permissions,
+//! symbolic links and mappings.
 
 mod program;
 
@@ -13,7 +15,9 @@ use super::cache::{Caches, PAGE_BYTES, SharedCaches, pages_of};
 use super::call::{Access, Call, Descriptor, Reply, components, split};
 use bytes::Bytes;
 use dfs_core::wire::metadata::FileOwner;
-use dfs_mount::{AttributeRequest, Errno, FileSystem, HandleNumber, InodeNumber, Opened, WriteOrigin};
+use dfs_mount::{
+    AttributeRequest, Errno, FileSystem, HandleNumber, InodeNumber, Opened, WriteOrigin,
+};
 use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -39,7 +43,8 @@ pub struct Kernel {
     creator: FileOwner,
     working_directory: InodeNumber,
     open: BTreeMap<Descriptor, OpenFile>,
-    /// Handles of closed files. The next call releases them, so that the mount cannot rely on a prompt release after `close`.
+    /// Handles of closed files. The next call releases them, so that the mount cannot rely on a
+    /// prompt release after `close`.
     closed: Vec<HandleNumber>,
 }
 
@@ -84,21 +89,37 @@ impl Kernel {
         }
 
         match call {
-            Call::MakeDirectory(path) => self.retry(async |lookup| self.make_directory(path, lookup).await).await?,
-            Call::RemoveDirectory(path) => self.retry(async |lookup| self.remove(path, true, lookup).await).await?,
-            Call::Unlink(path) => self.retry(async |lookup| self.remove(path, false, lookup).await).await?,
-            Call::Rename(from, to) => self.retry(async |lookup| self.rename(from, to, lookup).await).await?,
-            Call::Exchange(from, to) => self.retry(async |lookup| self.exchange(from, to, lookup).await).await?,
-            Call::Link(from, to) => self.retry(async |lookup| self.link(from, to, lookup).await).await?,
+            Call::MakeDirectory(path) => {
+                self.retry(async |lookup| self.make_directory(path, lookup).await).await?
+            }
+            Call::RemoveDirectory(path) => {
+                self.retry(async |lookup| self.remove(path, true, lookup).await).await?
+            }
+            Call::Unlink(path) => {
+                self.retry(async |lookup| self.remove(path, false, lookup).await).await?
+            }
+            Call::Rename(from, to) => {
+                self.retry(async |lookup| self.rename(from, to, lookup).await).await?
+            }
+            Call::Exchange(from, to) => {
+                self.retry(async |lookup| self.exchange(from, to, lookup).await).await?
+            }
+            Call::Link(from, to) => {
+                self.retry(async |lookup| self.link(from, to, lookup).await).await?
+            }
             Call::Identify(path) => {
                 let file = self.open(path, Access::READ).await?;
                 return self.close(file).await.map(|()| Reply::Inode(file.inode.0));
             }
             Call::ChangeDirectory(path) => {
-                self.working_directory = self.retry(async |lookup| self.walk(path, lookup).await).await?
+                self.working_directory =
+                    self.retry(async |lookup| self.walk(path, lookup).await).await?
             }
             Call::List(path) => {
-                return self.retry(async |lookup| self.list(path, lookup).await).await.map(Reply::Names);
+                return self
+                    .retry(async |lookup| self.list(path, lookup).await)
+                    .await
+                    .map(Reply::Names);
             }
             Call::ReadFile(path) => {
                 let file = self.open(path, Access::READ).await?;
@@ -114,14 +135,22 @@ impl Kernel {
             Call::Read(descriptor, range) => {
                 return self.read(self.file(descriptor)?, range.clone()).await.map(Reply::Bytes);
             }
-            Call::Write(descriptor, offset, bytes) => self.write(self.file(descriptor)?, *offset, bytes).await?,
-            Call::Truncate(descriptor, size) => self.truncate(self.file(descriptor)?, *size).await?,
+            Call::Write(descriptor, offset, bytes) => {
+                self.write(self.file(descriptor)?, *offset, bytes).await?
+            }
+            Call::Truncate(descriptor, size) => {
+                self.truncate(self.file(descriptor)?, *size).await?
+            }
             Call::PunchHole(descriptor, range) => {
                 let file = self.file(descriptor)?;
                 self.files.punch_hole(file.opened.handle, range.clone()).await?;
-                self.caches().inode(file.inode).overwrite(range.start, &vec![0; range.clone().count()]);
+                self.caches()
+                    .inode(file.inode)
+                    .overwrite(range.start, &vec![0; range.clone().count()]);
             }
-            Call::Sync(descriptor) => self.files.synchronise(self.file(descriptor)?.opened.handle).await?,
+            Call::Sync(descriptor) => {
+                self.files.synchronise(self.file(descriptor)?.opened.handle).await?
+            }
             Call::Close(descriptor) => {
                 let file = self.open.remove(descriptor).ok_or(Errno::BADF)?;
                 self.close(file).await?;
@@ -152,7 +181,8 @@ impl Kernel {
 
     /// Resolves a path to its inode.
     async fn walk(&self, path: &str, lookup: Lookup) -> Result<InodeNumber, Errno> {
-        let mut inode = if path.starts_with('/') { InodeNumber::ROOT } else { self.working_directory };
+        let mut inode =
+            if path.starts_with('/') { InodeNumber::ROOT } else { self.working_directory };
         for name in components(path) {
             inode = self.find(inode, name, lookup).await?.ok_or(Errno::NOENT)?;
         }
@@ -160,7 +190,12 @@ impl Kernel {
     }
 
     /// Looks up one name in a directory. Returns `None` if the name does not exist.
-    async fn find(&self, directory: InodeNumber, name: &str, lookup: Lookup) -> Result<Option<InodeNumber>, Errno> {
+    async fn find(
+        &self,
+        directory: InodeNumber,
+        name: &str,
+        lookup: Lookup,
+    ) -> Result<Option<InodeNumber>, Errno> {
         // Refresh the directory's attributes, as Linux does to check permissions.
         self.size(directory).await?;
 
@@ -172,7 +207,9 @@ impl Kernel {
         self.caches().names.remove(&(directory, name.to_owned()));
         let cache_version = self.caches().version;
         match self.files.look_up(directory, name.as_ref()).await {
-            Ok(entry) => Ok(Some(self.caches().enter_found(directory, name, &entry, cache_version))),
+            Ok(entry) => {
+                Ok(Some(self.caches().enter_found(directory, name, &entry, cache_version)))
+            }
             Err(Errno::NOENT) => Ok(None),
             Err(error) => Err(error),
         }
@@ -190,7 +227,11 @@ impl Kernel {
     }
 
     /// Resolves the parent directory of `path`. Returns it with the path's last component.
-    async fn walk_to_parent(&self, path: &str, lookup: Lookup) -> Result<(InodeNumber, String), Errno> {
+    async fn walk_to_parent(
+        &self,
+        path: &str,
+        lookup: Lookup,
+    ) -> Result<(InodeNumber, String), Errno> {
         let (parent, name) = split(path);
         Ok((self.walk(parent, lookup).await?, name.to_owned()))
     }
@@ -223,7 +264,8 @@ impl Kernel {
 
         let inode = self.find(old.0, &old.1, lookup).await?.ok_or(Errno::NOENT)?;
         if self.find(new.0, &new.1, Lookup::Fresh).await? == Some(inode) {
-            // Both names refer to the same inode. Linux then sends no request, even if the cached old name is stale.
+            // Both names refer to the same inode. Linux then sends no request, even if the cached
+            // old name is stale.
             return Ok(());
         }
 
@@ -285,7 +327,11 @@ impl Kernel {
     }
 
     /// Reads all names of an open directory, and caches their entries.
-    async fn read_entries(&self, directory: InodeNumber, handle: HandleNumber) -> Result<BTreeSet<String>, Errno> {
+    async fn read_entries(
+        &self,
+        directory: InodeNumber,
+        handle: HandleNumber,
+    ) -> Result<BTreeSet<String>, Errno> {
         let mut names = BTreeSet::new();
         let mut offset = 0;
 
@@ -302,10 +348,13 @@ impl Kernel {
             let Some((next, ..)) = entries.last() else { return Ok(names) };
             offset = *next;
 
-            for (_, name, entry) in entries.into_iter().filter(|(_, name, _)| !matches!(&**name, "." | "..")) {
+            for (_, name, entry) in
+                entries.into_iter().filter(|(_, name, _)| !matches!(&**name, "." | ".."))
+            {
                 self.caches().enter(directory, &name, &entry);
                 if !names.insert(name) {
-                    // Report a duplicate name with an error that the model never expects, so that the run fails.
+                    // Report a duplicate name with an error that the model never expects, so that
+                    // the run fails.
                     return Err(Errno::NOTUNIQ);
                 }
             }
@@ -317,7 +366,12 @@ impl Kernel {
     }
 
     /// Makes one attempt to open or create a file.
-    async fn try_open(&self, path: &str, access: Access, lookup: Lookup) -> Result<OpenFile, Errno> {
+    async fn try_open(
+        &self,
+        path: &str,
+        access: Access,
+        lookup: Lookup,
+    ) -> Result<OpenFile, Errno> {
         let (parent, name) = split(path);
         let directory = self.walk(parent, lookup).await?;
         let is_exclusive = access.has(libc::O_EXCL);
@@ -331,8 +385,10 @@ impl Kernel {
                 (inode, self.files.open(inode, access.0).await?)
             }
             None if access.has(libc::O_CREAT) => {
-                let (entry, opened) =
-                    self.files.create(directory, name.as_ref(), 0o644, self.creator, access.0).await?;
+                let (entry, opened) = self
+                    .files
+                    .create(directory, name.as_ref(), 0o644, self.creator, access.0)
+                    .await?;
                 (self.caches().enter(directory, name, &entry), opened)
             }
             None => return Err(Errno::NOENT),
@@ -373,13 +429,16 @@ impl Kernel {
             let page_number = position / PAGE_BYTES;
             let page_start = position / PAGE_BYTES * PAGE_BYTES;
             if let Some(page) = self.caches().inode(file.inode).pages.get(&page_number) {
-                bytes.extend(&page[(position - page_start) as usize..(end - page_start).min(PAGE_BYTES) as usize]);
+                bytes.extend(
+                    &page[(position - page_start) as usize
+                        ..(end - page_start).min(PAGE_BYTES) as usize],
+                );
                 continue;
             }
 
             // The page is not cached. Fetch it together with the following pages of the range.
-            let request_range =
-                page_start..(pages_of(&(position..end)).end * PAGE_BYTES).min(page_start + REQUEST_BYTES);
+            let request_range = page_start
+                ..(pages_of(&(position..end)).end * PAGE_BYTES).min(page_start + REQUEST_BYTES);
             let reply = self.files.read(file.opened.handle, request_range.clone().into()).await?;
 
             let mut caches = self.caches();
@@ -396,15 +455,23 @@ impl Kernel {
     async fn write(&self, file: OpenFile, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
         let mut bytes_written = 0;
         while bytes_written < bytes.len() {
-            bytes_written += self.write_once(file, offset + bytes_written as u64, &bytes[bytes_written..]).await?;
+            bytes_written += self
+                .write_once(file, offset + bytes_written as u64, &bytes[bytes_written..])
+                .await?;
         }
         Ok(())
     }
 
     /// Executes one write(2), and returns the number of bytes written.
     ///
-    /// Like Linux, it splits the write into requests. If any request but the first fails, the result is a short write.
-    async fn write_once(&self, file: OpenFile, mut offset: u64, bytes: &[u8]) -> Result<usize, Errno> {
+    /// Like Linux, it splits the write into requests. If any request but the first fails, the
+    /// result is a short write.
+    async fn write_once(
+        &self,
+        file: OpenFile,
+        mut offset: u64,
+        bytes: &[u8],
+    ) -> Result<usize, Errno> {
         if file.access.has(libc::O_APPEND) {
             if !file.opened.is_direct {
                 self.size(file.inode).await?;
@@ -420,7 +487,8 @@ impl Kernel {
             }
 
             let origin = WriteOrigin::Call(file.access.0);
-            let result = self.files.write(file.opened.handle, offset, part.to_vec().into(), origin).await;
+            let result =
+                self.files.write(file.opened.handle, offset, part.to_vec().into(), origin).await;
 
             let mut caches = self.caches();
             let cached = caches.inode(file.inode);
@@ -445,7 +513,11 @@ impl Kernel {
     }
 
     async fn truncate(&self, file: OpenFile, size: u64) -> Result<(), Errno> {
-        let request = AttributeRequest { size: Some(size), handle: Some(file.opened.handle), ..Default::default() };
+        let request = AttributeRequest {
+            size: Some(size),
+            handle: Some(file.opened.handle),
+            ..Default::default()
+        };
         self.set_attributes(file, request).await
     }
 
@@ -457,8 +529,12 @@ impl Kernel {
 
     /// Drops all cached names, and forgets every inode that is not in use.
     fn drop_caches(&self) {
-        let used_inodes: BTreeSet<InodeNumber> =
-            self.open.values().map(|file| file.inode).chain([InodeNumber::ROOT, self.working_directory]).collect();
+        let used_inodes: BTreeSet<InodeNumber> = self
+            .open
+            .values()
+            .map(|file| file.inode)
+            .chain([InodeNumber::ROOT, self.working_directory])
+            .collect();
         let unused_inodes: Vec<_> = {
             let mut caches = self.caches();
             caches.names.clear();

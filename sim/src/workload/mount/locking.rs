@@ -1,7 +1,8 @@
 //! Concurrent programs in two mounts that increment counters under file locks.
 //!
-//! The programs keep their files open, so only taking the lock refreshes their caches. They pause while holding a lock, so that faults
-//! often hit a lock holder. After an error they close all files, as any program must after losing a lock.
+//! The programs keep their files open, so only taking the lock refreshes their caches. They pause
+//! while holding a lock, so that faults often hit a lock holder. After an error they close all
+//! files, as any program must after losing a lock.
 //!
 //! One more program uses unlinked files.
 
@@ -34,7 +35,8 @@ const ROOT: &str = "locked";
 const THINKING_MS: u64 = 16_000;
 /// Maximum pause of a program while it holds a lock, in milliseconds.
 const HOLDING_MS: u64 = 3_000;
-/// Maximum tries per turn after the faults have ended. The first tries may still report a lock or data that was lost earlier.
+/// Maximum tries per turn after the faults have ended. The first tries may still report a lock or
+/// data that was lost earlier.
 const LAST_TRIES: u32 = 3;
 /// Probability that a program releases its lock by closing the file, in parts per million.
 const CLOSE_PPM: u32 = 200_000;
@@ -81,7 +83,8 @@ struct Worker<'c, 'w> {
 }
 
 impl Counter {
-    const ALL: [Counter; 4] = [Counter::Journaled, Counter::Replaced, Counter::FirstRecord, Counter::SecondRecord];
+    const ALL: [Counter; 4] =
+        [Counter::Journaled, Counter::Replaced, Counter::FirstRecord, Counter::SecondRecord];
 
     /// Returns the descriptor and name of the file that programs lock for this counter.
     fn locked_file(self) -> (Descriptor, &'static str) {
@@ -122,7 +125,10 @@ impl<'w> LockedCounters<'w> {
     ///
     /// # Errors
     /// The cluster does not respond.
-    pub async fn start(users: &[CheckedUser<'w>], expects_faults: bool) -> Result<LockedCounters<'w>, AnyError> {
+    pub async fn start(
+        users: &[CheckedUser<'w>],
+        expects_faults: bool,
+    ) -> Result<LockedCounters<'w>, AnyError> {
         let mounts = Program::mount_twice(users, ROOT).await?;
 
         for (name, value_count) in [("journaled", 1), ("replaced", 1), ("records", 2)] {
@@ -140,8 +146,14 @@ impl<'w> LockedCounters<'w> {
     /// # Errors
     /// Two holders of a lock both commit, or a call has a result that no fault explains.
     pub async fn run(&self, mut random: Random, gate: &WorkGate) -> Verdict {
-        let workers: Vec<_> = (0..4).map(|number| gate.work(self.worker(number, random.fork(), gate).run())).collect();
-        tokio::try_join!(try_join_all(workers), gate.work(self.use_unlinked_files(random.fork(), gate))).map(drop)
+        let workers: Vec<_> = (0..4)
+            .map(|number| gate.work(self.worker(number, random.fork(), gate).run()))
+            .collect();
+        tokio::try_join!(
+            try_join_all(workers),
+            gate.work(self.use_unlinked_files(random.fork(), gate))
+        )
+        .map(drop)
     }
 
     /// Increments every counter from each mount, to check that no earlier increment was lost.
@@ -152,13 +164,22 @@ impl<'w> LockedCounters<'w> {
     /// An increment is lost, or a lock cannot be taken.
     pub async fn finish(self, mut random: Random) -> Verdict {
         let gate = WorkGate { is_over: true.into(), ..WorkGate::default() };
-        for (number, counter) in (0..2).flat_map(|number| Counter::ALL.map(|counter| (number, counter))) {
+        for (number, counter) in
+            (0..2).flat_map(|number| Counter::ALL.map(|counter| (number, counter)))
+        {
             let mut worker = self.worker(number, random.fork(), &gate);
 
             let mut tries = 1;
-            while !gate.work(worker.try_turn(counter, counter.lock().waiting(OPERATION_TIMEOUT))).await? {
+            while !gate
+                .work(worker.try_turn(counter, counter.lock().waiting(OPERATION_TIMEOUT)))
+                .await?
+            {
                 if tries == LAST_TRIES {
-                    return Err(Failure::liveness(LOCKS_END, format!("{counter:?} cannot be incremented")).into());
+                    return Err(Failure::liveness(
+                        LOCKS_END,
+                        format!("{counter:?} cannot be incremented"),
+                    )
+                    .into());
                 }
                 tries += 1;
             }
@@ -178,12 +199,19 @@ impl<'w> LockedCounters<'w> {
     /// Classifies a task's result and counts it under `guarantee`.
     ///
     /// Returns false if a lock conflict or a fault prevented the task.
-    fn judge(&self, guarantee: &'static str, result: Result<(), TaskError>) -> Result<bool, Failure> {
+    fn judge(
+        &self,
+        guarantee: &'static str,
+        result: Result<(), TaskError>,
+    ) -> Result<bool, Failure> {
         let outcome = match result {
             Ok(()) => "done",
             Err(TaskError::Call(Errno::AGAIN | Errno::INTR)) => "refused",
-            // `ENOENT` and `ESTALE` can occur when a program loses its lock and the next holder removes its files.
-            Err(TaskError::Call(Errno::IO | Errno::NOSPC | Errno::NOENT | Errno::STALE)) if self.expects_faults => {
+            // `ENOENT` and `ESTALE` can occur when a program loses its lock and the next holder
+            // removes its files.
+            Err(TaskError::Call(Errno::IO | Errno::NOSPC | Errno::NOENT | Errno::STALE))
+                if self.expects_faults =>
+            {
                 "unknown"
             }
             Err(TaskError::Call(error)) => {
@@ -193,7 +221,10 @@ impl<'w> LockedCounters<'w> {
         };
 
         let tally = &self.mounts[0].machine().shared.tally;
-        tally.operation(if guarantee == ONE_HOLDER_COMMITS { "locked-increment" } else { "unlinked-file" }, outcome);
+        tally.operation(
+            if guarantee == ONE_HOLDER_COMMITS { "locked-increment" } else { "unlinked-file" },
+            outcome,
+        );
         tally.checked(guarantee, u64::from(outcome == "done"));
         Ok(outcome == "done")
     }
@@ -207,7 +238,8 @@ impl<'c> Worker<'c, '_> {
             let counter = Counter::ALL[self.random.index(Counter::ALL.len())];
             let lock = match self.random.within(0..=9) {
                 0 => counter.lock(),
-                // This wait is short enough for the signal to arrive while the lock request is in flight.
+                // This wait is short enough for the signal to arrive while the lock request is in
+                // flight.
                 1 => counter.lock().waiting(Duration::from_micros(self.random.within(0..=5_000))),
                 _ => counter.lock().waiting(Duration::from_millis(self.random.within(0..=8_000))),
             };
@@ -221,7 +253,8 @@ impl<'c> Worker<'c, '_> {
     /// Takes one turn and judges the result. Returns true if the counter was incremented.
     async fn try_turn(&mut self, counter: Counter, lock: LockCall) -> Result<bool, Failure> {
         let result = self.take_turn(counter, lock).await;
-        let may_have_lost_lock = !matches!(result, Ok(()) | Err(TaskError::Call(Errno::AGAIN | Errno::INTR)));
+        let may_have_lost_lock =
+            !matches!(result, Ok(()) | Err(TaskError::Call(Errno::AGAIN | Errno::INTR)));
         if may_have_lost_lock {
             self.program.close_all().await;
         }
@@ -261,7 +294,9 @@ impl<'c> Worker<'c, '_> {
             Counter::Replaced => Call::ReadFile("/replaced".to_owned()),
             _ => Call::Read(descriptor, counter.range()),
         };
-        let Reply::Bytes(old_bytes) = self.program.call(read).await? else { unreachable!("a read returns bytes") };
+        let Reply::Bytes(old_bytes) = self.program.call(read).await? else {
+            unreachable!("a read returns bytes")
+        };
         let next_value = oracle.borrow_mut().handle_read(turn, &old_bytes)?;
 
         if counter == Counter::Journaled {
@@ -270,7 +305,8 @@ impl<'c> Worker<'c, '_> {
 
         if counter == Counter::Replaced {
             let temporary = self.temporary.clone();
-            self.change(counter, turn, [Call::WriteFile(temporary.clone(), next_value.encode())]).await?;
+            self.change(counter, turn, [Call::WriteFile(temporary.clone(), next_value.encode())])
+                .await?;
             self.change(counter, turn, [Call::Rename(temporary, "/replaced".to_owned())]).await?;
         } else {
             let write = Call::Write(descriptor, counter.range().start, next_value.encode());
@@ -286,7 +322,8 @@ impl<'c> Worker<'c, '_> {
 
     /// Executes calls that together make one change in the cluster, and reports it to the oracle.
     ///
-    /// The worker rests at the gate only before the first call. A metadata recovery between the calls could lose data that the mount stored in the background.
+    /// The worker rests at the gate only before the first call. A metadata recovery between the
+    /// calls could lose data that the mount stored in the background.
     async fn change<const N: usize>(
         &mut self,
         counter: Counter,

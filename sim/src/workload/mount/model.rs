@@ -3,10 +3,12 @@
 //! It requires POSIX semantics within a mount, and close-to-open consistency between interfaces:
 //!
 //! - An interface sees its own writes at once.
-//! - Other interfaces see the file as of its last `fsync` or `close`, its writer's last idle period, or any later moment.
-//!   That moment can be in the middle of a large write.
-//! - A file that is open while another interface changes it may show any of its contents since the `open`, page by page.
-//! - Open files and working directories keep their identity under any name. All interfaces show the same inode numbers.
+//! - Other interfaces see the file as of its last `fsync` or `close`, its writer's last idle
+//!   period, or any later moment. That moment can be in the middle of a large write.
+//! - A file that is open while another interface changes it may show any of its contents since the
+//!   `open`, page by page.
+//! - Open files and working directories keep their identity under any name. All interfaces show the
+//!   same inode numbers.
 
 use super::cache::{PAGE_BYTES, pages_of};
 use super::call::{Access, Call, Descriptor, Interface, Reply, components, split};
@@ -36,7 +38,8 @@ pub struct Model {
 #[derive(Clone, Default)]
 struct Node {
     entries: BTreeMap<String, NodeNumber>,
-    /// The successive contents of a file that a reader may still see, oldest first. Empty for a directory.
+    /// The successive contents of a file that a reader may still see, oldest first. Empty for a
+    /// directory.
     contents: Vec<Bytes>,
     /// The interface that is writing the file, and may have changes that are not stored yet.
     writer: Option<Interface>,
@@ -58,7 +61,8 @@ struct Handle {
 /// The results that a call may have.
 enum Expected {
     Exactly(Reply),
-    /// A range of one of these contents. If `may_mix` is set, each page may come from a different content.
+    /// A range of one of these contents. If `may_mix` is set, each page may come from a different
+    /// content.
     Range {
         contents: Vec<Bytes>,
         range: Range<u64>,
@@ -84,10 +88,17 @@ impl Model {
     }
 
     /// Applies a call to the model and checks its result. The error describes the mismatch.
-    pub fn check(&mut self, interface: Interface, call: &Call, result: &Result<Reply, Errno>) -> Result<(), String> {
+    pub fn check(
+        &mut self,
+        interface: Interface,
+        call: &Call,
+        result: &Result<Reply, Errno>,
+    ) -> Result<(), String> {
         // A new file may be invisible to other interfaces until its writer stores it.
-        if let (Call::ReadFile(path) | Call::Identify(path) | Call::Open(_, path, _), Err(Errno::NOENT)) =
-            (call, result)
+        if let (
+            Call::ReadFile(path) | Call::Identify(path) | Call::Open(_, path, _),
+            Err(Errno::NOENT),
+        ) = (call, result)
             && self.find(interface, path).is_ok_and(|node| self.may_be_missing(interface, node))
         {
             return Ok(());
@@ -104,8 +115,10 @@ impl Model {
 
     /// Checks that a node keeps its inode number, and that no other node ever has it.
     fn identify(&mut self, node: NodeNumber, number: u64) -> Result<(), String> {
-        if let Some((known_number, _)) =
-            self.inodes.iter().find(|(known_number, known_node)| **known_node == node && **known_number != number)
+        if let Some((known_number, _)) = self
+            .inodes
+            .iter()
+            .find(|(known_number, known_node)| **known_node == node && **known_number != number)
         {
             return Err(format!("inode {number} instead of {known_number}"));
         }
@@ -134,18 +147,28 @@ impl Model {
             }
             Call::List(path) => {
                 let entries = &self.nodes[self.find(interface, path)?].entries;
-                let required = entries.iter().filter(|(_, node)| !self.may_be_missing(interface, **node));
+                let required =
+                    entries.iter().filter(|(_, node)| !self.may_be_missing(interface, **node));
                 let required = required.map(|(name, _)| name.clone()).collect();
-                return Ok(Expected::Names { required, allowed: entries.keys().cloned().collect() });
+                return Ok(Expected::Names {
+                    required,
+                    allowed: entries.keys().cloned().collect(),
+                });
             }
             Call::ReadFile(path) => {
                 let handle = self.open(interface, path, Access::READ)?;
                 let may_mix = interface != Interface::Client;
-                return Ok(Expected::Range { contents: self.visible_contents(handle), range: 0..u64::MAX, may_mix });
+                return Ok(Expected::Range {
+                    contents: self.visible_contents(handle),
+                    range: 0..u64::MAX,
+                    may_mix,
+                });
             }
             Call::WriteFile(path, bytes) | Call::AppendFile(path, bytes) => {
-                let access = if let Call::WriteFile(..) = call { Access::REWRITE } else { Access::APPEND };
-                // The plain client replaces an existing file with a new one, whereas a mount truncates it.
+                let access =
+                    if let Call::WriteFile(..) = call { Access::REWRITE } else { Access::APPEND };
+                // The plain client replaces an existing file with a new one, whereas a mount
+                // truncates it.
                 let replaces_file = interface == Interface::Client && access == Access::REWRITE;
                 if replaces_file && self.exists(interface, path) {
                     self.remove(interface, path)?;
@@ -165,7 +188,8 @@ impl Model {
             }
             Call::Write(descriptor, offset, bytes) => {
                 let handle = self.handles[&(interface, *descriptor)];
-                let offset = if handle.access.has(libc::O_APPEND) { None } else { Some(*offset as usize) };
+                let offset =
+                    if handle.access.has(libc::O_APPEND) { None } else { Some(*offset as usize) };
                 self.write(interface, handle.node, offset, bytes);
             }
             Call::Truncate(descriptor, size) => {
@@ -255,10 +279,17 @@ impl Model {
     fn find(&self, interface: Interface, path: &str) -> Result<NodeNumber, Errno> {
         let working_directory = self.working_directories.get(&interface).copied().unwrap_or(ROOT);
         let start = if path.starts_with('/') { ROOT } else { working_directory };
-        components(path).try_fold(start, |node, name| self.nodes[node].entries.get(name).copied().ok_or(Errno::NOENT))
+        components(path).try_fold(start, |node, name| {
+            self.nodes[node].entries.get(name).copied().ok_or(Errno::NOENT)
+        })
     }
 
-    fn create(&mut self, interface: Interface, path: &str, node: Node) -> Result<NodeNumber, Errno> {
+    fn create(
+        &mut self,
+        interface: Interface,
+        path: &str,
+        node: Node,
+    ) -> Result<NodeNumber, Errno> {
         let (parent, name) = split(path);
         let directory = self.find(interface, parent)?;
 
@@ -283,9 +314,11 @@ impl Model {
     fn open(&mut self, interface: Interface, path: &str, access: Access) -> Result<Handle, Errno> {
         let number = match self.find(interface, path) {
             Ok(_) if access.has(libc::O_EXCL) => return Err(Errno::EXIST),
-            Err(_) if access.has(libc::O_CREAT) => {
-                self.create(interface, path, Node { contents: vec![Bytes::new()], ..Node::default() })?
-            }
+            Err(_) if access.has(libc::O_CREAT) => self.create(
+                interface,
+                path,
+                Node { contents: vec![Bytes::new()], ..Node::default() },
+            )?,
             result => result?,
         };
 
@@ -316,8 +349,14 @@ impl Model {
         }
     }
 
-    /// Applies `change` to a copy of the file's latest content, and adds the result as the new latest.
-    fn change(&mut self, interface: Interface, number: NodeNumber, change: impl FnOnce(&mut Vec<u8>)) {
+    /// Applies `change` to a copy of the file's latest content, and adds the result as the new
+    /// latest.
+    fn change(
+        &mut self,
+        interface: Interface,
+        number: NodeNumber,
+        change: impl FnOnce(&mut Vec<u8>),
+    ) {
         self.allow_stale_reads(interface, number);
 
         let contents = &mut self.nodes[number].contents;
@@ -327,7 +366,13 @@ impl Model {
     }
 
     /// Writes at `offset`, or appends if it is `None`.
-    fn write(&mut self, interface: Interface, number: NodeNumber, offset: Option<usize>, bytes: &[u8]) {
+    fn write(
+        &mut self,
+        interface: Interface,
+        number: NodeNumber,
+        offset: Option<usize>,
+        bytes: &[u8],
+    ) {
         let old_content = self.nodes[number].contents.last().cloned().unwrap_or_default();
         let start = offset.unwrap_or(old_content.len());
 
@@ -336,7 +381,8 @@ impl Model {
             content[start..][..bytes.len()].copy_from_slice(bytes);
         });
 
-        // A mount can store the file after each request of a large write, so readers may see these partial results too.
+        // A mount can store the file after each request of a large write, so readers may see these
+        // partial results too.
         if interface != Interface::Client {
             let contents = &mut self.nodes[number].contents;
             let last = contents.len() - 1;
@@ -391,7 +437,8 @@ impl Model {
         self.subtree(ROOT, String::new()).iter().all(|(_, node)| self.nodes[*node].writer.is_none())
     }
 
-    /// Returns the same names and contents, without open files, working directories and inode numbers.
+    /// Returns the same names and contents, without open files, working directories and inode
+    /// numbers.
     pub fn without_programs(&self) -> Model {
         Model { nodes: self.nodes.clone(), ..Model::new() }
     }
@@ -405,20 +452,27 @@ impl Model {
 
     /// Returns the files whose paths and contents are known, whether or not `call` takes effect.
     pub fn untouched_by(&self, interface: Interface, call: &Call) -> Vec<(String, Bytes)> {
-        let targets = call.changed_paths().into_iter().filter_map(|path| self.find(interface, path).ok());
-        let affected_nodes: BTreeSet<_> =
-            targets.flat_map(|node| self.subtree(node, String::new())).map(|(_, node)| node).collect();
+        let targets =
+            call.changed_paths().into_iter().filter_map(|path| self.find(interface, path).ok());
+        let affected_nodes: BTreeSet<_> = targets
+            .flat_map(|node| self.subtree(node, String::new()))
+            .map(|(_, node)| node)
+            .collect();
 
         let nodes = self.subtree(ROOT, String::new()).into_iter();
-        let untouched_nodes =
-            nodes.filter(|(_, node)| !affected_nodes.contains(node) && self.nodes[*node].writer.is_none());
-        untouched_nodes.filter_map(|(path, node)| Some((path, self.nodes[node].contents.last()?.clone()))).collect()
+        let untouched_nodes = nodes.filter(|(_, node)| {
+            !affected_nodes.contains(node) && self.nodes[*node].writer.is_none()
+        });
+        untouched_nodes
+            .filter_map(|(path, node)| Some((path, self.nodes[node].contents.last()?.clone())))
+            .collect()
     }
 
     /// Returns the paths of the files whose writers were killed.
     pub fn unsettled(&self) -> Vec<String> {
-        let is_open_for_writing =
-            |node| self.handles.values().any(|handle| handle.node == node && handle.access.writes());
+        let is_open_for_writing = |node| {
+            self.handles.values().any(|handle| handle.node == node && handle.access.writes())
+        };
         let nodes = self.subtree(ROOT, String::new()).into_iter();
         nodes
             .filter(|(_, node)| self.nodes[*node].writer.is_some() && !is_open_for_writing(*node))
@@ -470,14 +524,18 @@ impl Model {
     pub fn is_empty_and_used(&self, interface: Interface, path: &str) -> bool {
         self.find(interface, path).is_ok_and(|node| {
             let entries = &self.nodes[node].entries;
-            let is_used = !entries.is_empty() || self.working_directories.values().any(|directory| *directory == node);
+            let is_used = !entries.is_empty()
+                || self.working_directories.values().any(|directory| *directory == node);
             is_used && entries.values().all(|entry| self.may_be_missing(interface, *entry))
         })
     }
 
     /// Returns true if both paths exist, and `inner` is at or below `outer`.
     pub fn contains(&self, interface: Interface, outer: &str, inner: &str) -> bool {
-        let (Ok(outer), Ok(inner)) = (self.find(interface, outer), self.find(interface, inner)) else { return false };
+        let (Ok(outer), Ok(inner)) = (self.find(interface, outer), self.find(interface, inner))
+        else {
+            return false;
+        };
         self.subtree(outer, String::new()).iter().any(|(_, node)| *node == inner)
     }
 }
@@ -513,7 +571,8 @@ impl Expected {
                 required.is_subset(names) && names.is_subset(allowed)
             }
             (Expected::Range { contents, range, may_mix }, Reply::Bytes(bytes)) => {
-                let matches_one_content = contents.iter().any(|content| content[clamp(range, content)] == **bytes);
+                let matches_one_content =
+                    contents.iter().any(|content| content[clamp(range, content)] == **bytes);
                 matches_one_content || (*may_mix && is_mix_of_pages(bytes, range, contents))
             }
             _ => false,
@@ -526,7 +585,9 @@ impl Expected {
             Expected::Inode(_) => "an inode number".to_owned(),
             Expected::Names { allowed, .. } => format!("{allowed:?}"),
             Expected::Range { contents, range, .. } => {
-                let parts = contents.iter().map(|content| Reply::Bytes(content.slice(clamp(range, content))));
+                let parts = contents
+                    .iter()
+                    .map(|content| Reply::Bytes(content.slice(clamp(range, content))));
                 format!("one of {:?}", parts.collect::<Vec<_>>())
             }
         }

@@ -1,7 +1,8 @@
 //! Programs in two mounts that take turns changing one file, which both keep open.
 //!
-//! Both mounts can have dirty data at the same time. The results must match a single local disk on which each write takes effect when its mount stores it. [`LocalDisk`]
-//! computes the allowed results. No fault may be active.
+//! Both mounts can have dirty data at the same time. The results must match a single local disk on
+//! which each write takes effect when its mount stores it. [`LocalDisk`] computes the allowed
+//! results. No fault may be active.
 
 mod model;
 
@@ -18,7 +19,8 @@ use tokio::time::sleep;
 
 const DATA: Descriptor = 1;
 const LOCK: Descriptor = 2;
-/// Maximum offset of a change. The file stays within one page, so that a read never mixes two contents.
+/// Maximum offset of a change. The file stays within one page, so that a read never mixes two
+/// contents.
 const FILE_BYTES: u64 = 24;
 /// Maximum time for which an open file may return stale bytes.
 const STALENESS_MAX: Duration = CACHE_TIME.saturating_mul(2);
@@ -37,7 +39,12 @@ struct Turn<'t, 'w> {
 ///
 /// # Errors
 /// A call fails, or no order of the calls explains a result.
-pub async fn change_one_file(programs: &mut [Program<'_>; 2], name: &str, turns: u64, random: &mut Random) -> Verdict {
+pub async fn change_one_file(
+    programs: &mut [Program<'_>; 2],
+    name: &str,
+    turns: u64,
+    random: &mut Random,
+) -> Verdict {
     let mut disk = LocalDisk::new();
     for program in programs.iter_mut() {
         program.call(Call::Open(LOCK, "lock".to_owned(), Access::CREATE)).await?;
@@ -69,17 +76,30 @@ impl Turn<'_, '_> {
         match random.within(0..=99) {
             0..=24 => self.write(random).await?,
             25..=30 => self.call(Call::Truncate(DATA, offset), Change::Truncate(offset)).await?,
-            31..=33 => self.call(Call::PunchHole(DATA, offset..offset + 8), Change::Hole(offset..offset + 8)).await?,
+            31..=33 => {
+                self.call(
+                    Call::PunchHole(DATA, offset..offset + 8),
+                    Change::Hole(offset..offset + 8),
+                )
+                .await?
+            }
             34..=41 => self.call(Call::Sync(DATA), Change::Store).await?,
             42..=45 => self.reopen(Access::UPDATE).await?,
             46..=49 => self.reopen(REWRITE).await?,
-            50..=55 => self.set(AttributeRequest { mode: Some(0o600 + number), ..unchanged }).await?,
+            50..=55 => {
+                self.set(AttributeRequest { mode: Some(0o600 + number), ..unchanged }).await?
+            }
             56..=58 => self.set(AttributeRequest { user: Some(number), ..unchanged }).await?,
             59..=61 => self.set(AttributeRequest { group: Some(number), ..unchanged }).await?,
             62..=71 => {
-                // Write, and set a fixed modification time, so that the time does not reveal the change.
+                // Write, and set a fixed modification time, so that the time does not reveal the
+                // change.
                 self.write(random).await?;
-                self.set(AttributeRequest { modified: Some(NewTime::At(FileTime(1))), ..unchanged }).await?;
+                self.set(AttributeRequest {
+                    modified: Some(NewTime::At(FileTime(1))),
+                    ..unchanged
+                })
+                .await?;
             }
             72..=85 => self.stat_and_read().await?,
             86..=96 => self.use_under_lock(random).await?,
@@ -119,7 +139,8 @@ impl Turn<'_, '_> {
     async fn write(&mut self, random: &mut Random) -> Result<(), Errno> {
         let offset = random.within(0..=FILE_BYTES);
         let bytes = vec![random.within(1..=255) as u8; 4];
-        self.call(Call::Write(DATA, offset, bytes.clone().into()), Change::Write(offset, bytes)).await
+        self.call(Call::Write(DATA, offset, bytes.clone().into()), Change::Write(offset, bytes))
+            .await
     }
 
     /// Sets attributes in the mount and in the model.
@@ -138,12 +159,20 @@ impl Turn<'_, '_> {
 
     async fn stat_and_read(&mut self) -> Verdict {
         let attributes = self.program.stat(self.name).await?;
-        let permissions =
-            Permissions { mode: attributes.mode.into(), user: attributes.owner.user, group: attributes.owner.group };
+        let permissions = Permissions {
+            mode: attributes.mode.into(),
+            user: attributes.owner.user,
+            group: attributes.owner.group,
+        };
         self.judge(self.disk.check_permissions(permissions), "stat")?;
 
-        // Read only if the handle has the inode that `stat` found. If both mounts have created the name, the second keeps its own inode.
-        if self.program.inode(DATA)? == attributes.number.0 { self.read("stat").await } else { Ok(()) }
+        // Read only if the handle has the inode that `stat` found. If both mounts have created the
+        // name, the second keeps its own inode.
+        if self.program.inode(DATA)? == attributes.number.0 {
+            self.read("stat").await
+        } else {
+            Ok(())
+        }
     }
 
     /// Reads the whole file and checks it. `previous_step` only appears in the failure message.
@@ -158,7 +187,10 @@ impl Turn<'_, '_> {
     /// Counts a check, and turns a mismatch into a failure of the run.
     fn judge(&self, result: Result<(), String>, call: &str) -> Result<(), AnyError> {
         self.program.machine().shared.tally.checked(TREE_ACTS_LIKE_A_FILE_SYSTEM, 1);
-        let describe = |mismatch| format!("{} in mount {}: {call} shows {mismatch}", self.name, self.mount);
-        result.map_err(|mismatch| Failure::correctness(TREE_ACTS_LIKE_A_FILE_SYSTEM, describe(mismatch)).into())
+        let describe =
+            |mismatch| format!("{} in mount {}: {call} shows {mismatch}", self.name, self.mount);
+        result.map_err(|mismatch| {
+            Failure::correctness(TREE_ACTS_LIKE_A_FILE_SYSTEM, describe(mismatch)).into()
+        })
     }
 }

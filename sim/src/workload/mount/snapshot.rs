@@ -1,6 +1,7 @@
 //! Snapshots of the shared tree.
 //!
-//! The model is copied when a snapshot is taken. The snapshot must match that copy, whatever happens to the tree later.
+//! The model is copied when a snapshot is taken. The snapshot must match that copy, whatever
+//! happens to the tree later.
 
 use super::call::{Call, Interface, Reply};
 use super::model::Model;
@@ -50,7 +51,9 @@ impl<'w> SharedTree<'w> {
     /// # Errors
     /// A snapshot differs from its model.
     pub async fn snapshot_step(&mut self, random: &mut Random) -> Verdict {
-        let Some(snapshot) = random.pick(&self.snapshots).cloned() else { return self.take_snapshot().await };
+        let Some(snapshot) = random.pick(&self.snapshots).cloned() else {
+            return self.take_snapshot().await;
+        };
         let is_current = snapshot.tree == self.abandoned;
 
         match random.within(0..=19) {
@@ -61,7 +64,10 @@ impl<'w> SharedTree<'w> {
             9 | 10 if is_current => self.compare(&snapshot, random).await,
             11 if is_current => {
                 // Check that the snapshot is read-only.
-                let call = Call::WriteFile(format!("{}/f{}", snapshot.path(), random.within(0..=2)), "x".into());
+                let call = Call::WriteFile(
+                    format!("{}/f{}", snapshot.path(), random.within(0..=2)),
+                    "x".into(),
+                );
                 self.call_aside(Interface::MountA, call, Err(Errno::ROFS)).await
             }
             12 => self.check_entries(&snapshot).await,
@@ -82,7 +88,8 @@ impl<'w> SharedTree<'w> {
             self.check_entries(&snapshot).await?;
 
             for (path, content) in snapshot.model.everything() {
-                self.check_snapshot_path(&snapshot, Interface::MountB, &path, content.as_ref()).await?;
+                self.check_snapshot_path(&snapshot, Interface::MountB, &path, content.as_ref())
+                    .await?;
                 if content.is_some() {
                     let name = FileName::new(format!("{}{path}", snapshot.whole_name()?))?;
                     until_replicated(self.users[2], &name).await?;
@@ -112,7 +119,12 @@ impl<'w> SharedTree<'w> {
             result => {
                 result.map_err(|error| error.to_string())?;
                 self.record("take", "done");
-                self.snapshots.push(TakenSnapshot { tree, name, model: self.model.without_programs(), entries });
+                self.snapshots.push(TakenSnapshot {
+                    tree,
+                    name,
+                    model: self.model.without_programs(),
+                    entries,
+                });
             }
         }
         Ok(())
@@ -120,7 +132,9 @@ impl<'w> SharedTree<'w> {
 
     async fn delete_snapshot(&mut self, snapshot: &TakenSnapshot) -> Verdict {
         self.snapshots.retain(|other| other.name != snapshot.name);
-        let result = self.run(self.snapshots_of(snapshot.tree)?.change(&snapshot.name, SnapshotAction::Delete)).await;
+        let result = self
+            .run(self.snapshots_of(snapshot.tree)?.change(&snapshot.name, SnapshotAction::Delete))
+            .await;
         let is_deleted = self.tolerate_fault("delete", result)?.is_some();
 
         // Check that the snapshot's files are gone.
@@ -136,7 +150,8 @@ impl<'w> SharedTree<'w> {
     async fn purge(&mut self) -> Verdict {
         self.close_all().await?;
         match self.run(self.client().tree().purge(root(self.abandoned)?.prefix(), false)).await {
-            // Treat the outcome as unknown: the purge could take effect later, and remove a file that a program has open by then.
+            // Treat the outcome as unknown: the purge could take effect later, and remove a file
+            // that a program has open by then.
             Err(_) if self.expects_faults => {
                 self.settle(Err(Interruption::Unknown), Interface::Client, &Call::Idle).await
             }
@@ -158,11 +173,17 @@ impl<'w> SharedTree<'w> {
 
         let request = RollbackRequest { snapshot: snapshot.name.clone(), part: None, to: None };
         let result = self.run(self.snapshots_of(snapshot.tree)?.roll_back(&request, &|| ())).await;
-        let result = result.and_then(|report| report.failed.into_values().next().map_or(Ok(()), Err));
+        let result =
+            result.and_then(|report| report.failed.into_values().next().map_or(Ok(()), Err));
         if self.tolerate_fault("restore", result)?.is_none() {
-            // The rollback may have changed any file, so treat it like an interrupted removal of the root.
+            // The rollback may have changed any file, so treat it like an interrupted removal of
+            // the root.
             return self
-                .settle(Err(Interruption::Unknown), Interface::Client, &Call::RemoveDirectory("/".into()))
+                .settle(
+                    Err(Interruption::Unknown),
+                    Interface::Client,
+                    &Call::RemoveDirectory("/".into()),
+                )
                 .await;
         }
 
@@ -174,21 +195,25 @@ impl<'w> SharedTree<'w> {
 
     /// Checks that the diff to a later snapshot, or to the live tree, covers every changed path.
     async fn compare(&mut self, earlier: &TakenSnapshot, random: &mut Random) -> Verdict {
-        let mut later_snapshots = self.snapshots.iter().skip_while(|other| other.name != earlier.name).skip(1);
+        let mut later_snapshots =
+            self.snapshots.iter().skip_while(|other| other.name != earlier.name).skip(1);
         let later = later_snapshots.nth(random.index(2)).cloned();
         if later.is_none() && !self.model.is_stored() {
             return Ok(());
         }
 
         let snapshots = self.snapshots_of(earlier.tree)?;
-        let result = self.run(snapshots.diff(&earlier.name, later.as_ref().map(|later| later.name.as_str()))).await;
+        let result = self
+            .run(snapshots.diff(&earlier.name, later.as_ref().map(|later| later.name.as_str())))
+            .await;
         let Some(differences) = self.tolerate_fault("diff", result)? else { return Ok(()) };
 
         let model = later.as_ref().map_or(&self.model, |later| &later.model);
         let old_paths: BTreeMap<_, _> = earlier.model.everything().into_iter().collect();
         let new_paths: BTreeMap<_, _> = model.everything().into_iter().collect();
         let all_paths = old_paths.keys().chain(new_paths.keys());
-        let to_path = |name: &dfs_client::NameBytes| format!("/{name}").trim_end_matches('/').to_owned();
+        let to_path =
+            |name: &dfs_client::NameBytes| format!("/{name}").trim_end_matches('/').to_owned();
 
         for path in all_paths.filter(|path| old_paths.get(*path) != new_paths.get(*path)) {
             let explains = |Difference { name, kind, .. }: &Difference| match kind {
@@ -196,13 +221,15 @@ impl<'w> SharedTree<'w> {
                 DifferenceKind::Removed => old_paths.contains_key(path) && to_path(name) == *path,
                 DifferenceKind::Modified => model.is_same_file(&to_path(name), path),
                 // A rename explains every path at or below its old or new name.
-                DifferenceKind::Renamed(from) => {
-                    [from, name].iter().any(|name| format!("{path}/").starts_with(&(to_path(name) + "/")))
-                }
+                DifferenceKind::Renamed(from) => [from, name]
+                    .iter()
+                    .any(|name| format!("{path}/").starts_with(&(to_path(name) + "/"))),
             };
             if !differences.iter().any(explains) {
-                let detail =
-                    format!("{path} has changed since {}, and the difference is {differences:?}", earlier.name);
+                let detail = format!(
+                    "{path} has changed since {}, and the difference is {differences:?}",
+                    earlier.name
+                );
                 return Err(Failure::correctness(DIFFERENCES_ARE_COMPLETE, detail).into());
             }
             self.users[0].shared.tally.checked(DIFFERENCES_ARE_COMPLETE, 1);
@@ -210,7 +237,8 @@ impl<'w> SharedTree<'w> {
         Ok(())
     }
 
-    /// Checks one path in a snapshot: reads the file, or lists the directory if `content` is `None`.
+    /// Checks one path in a snapshot: reads the file, or lists the directory if `content` is
+    /// `None`.
     async fn check_snapshot_path(
         &mut self,
         snapshot: &TakenSnapshot,
@@ -227,17 +255,30 @@ impl<'w> SharedTree<'w> {
             Some(content) if is_abandoned => {
                 let name = format!("{}{path}", snapshot.whole_name()?);
                 let result = self.run(self.client().get(&name)).await;
-                let differs = self.tolerate_fault("read", result)?.is_some_and(|bytes| bytes != *content);
-                if differs { Err(snapshot_failure(format_args!("{name} has the wrong content"))) } else { Ok(()) }
+                let differs =
+                    self.tolerate_fault("read", result)?.is_some_and(|bytes| bytes != *content);
+                if differs {
+                    Err(snapshot_failure(format_args!("{name} has the wrong content")))
+                } else {
+                    Ok(())
+                }
             }
             None if is_abandoned => Ok(()),
             Some(content) => {
-                self.call_aside(interface, Call::ReadFile(mount_path), Ok(Reply::Bytes(content.clone()))).await
+                self.call_aside(
+                    interface,
+                    Call::ReadFile(mount_path),
+                    Ok(Reply::Bytes(content.clone())),
+                )
+                .await
             }
             None => {
                 let paths = snapshot.model.everything();
-                let descendants = paths.iter().filter_map(|(other, _)| other.strip_prefix(path)?.strip_prefix('/'));
-                let names: BTreeSet<_> = descendants.filter(|name| !name.contains('/')).map(str::to_owned).collect();
+                let descendants = paths
+                    .iter()
+                    .filter_map(|(other, _)| other.strip_prefix(path)?.strip_prefix('/'));
+                let names: BTreeSet<_> =
+                    descendants.filter(|name| !name.contains('/')).map(str::to_owned).collect();
                 self.call_aside(interface, Call::List(mount_path), Ok(Reply::Names(names))).await
             }
         }
@@ -248,7 +289,12 @@ impl<'w> SharedTree<'w> {
     }
 
     /// Checks that a directory has the same names and attributes as a snapshot.
-    async fn expect_entries(&self, directory: &FileName, snapshot: &TakenSnapshot, is_restored: bool) -> Verdict {
+    async fn expect_entries(
+        &self,
+        directory: &FileName,
+        snapshot: &TakenSnapshot,
+        is_restored: bool,
+    ) -> Verdict {
         let listing = self.run(list_recursively(self.client(), directory)).await;
         let Some(mut entries) = self.tolerate_fault("list", listing)? else { return Ok(()) };
 

@@ -1,7 +1,7 @@
 //! Random calls on the shared tree. They use few names, so that the interfaces often collide.
 //!
-//! The calls avoid cases with more than one correct result: two writers of one file, changing a name that another mount has not
-//! stored yet, and removing a directory that a program uses.
+//! The calls avoid cases with more than one correct result: two writers of one file, changing a
+//! name that another mount has not stored yet, and removing a directory that a program uses.
 
 use super::SharedTree;
 use super::call::{Access, Call, Descriptor, Interface, split};
@@ -45,11 +45,17 @@ impl SharedTree<'_> {
             };
 
             let is_absolute = call.changed_paths().iter().all(|path| path.starts_with('/'));
-            let is_race = random.chance(300_000) && is_absolute && self.is_predictable(Interface::Client, &call);
+            let is_race = random.chance(300_000)
+                && is_absolute
+                && self.is_predictable(Interface::Client, &call);
             match &call {
-                Call::AppendFile(path, _) if is_race => return self.race_appends(path, random.within(8..=5_000)).await,
+                Call::AppendFile(path, _) if is_race => {
+                    return self.race_appends(path, random.within(8..=5_000)).await;
+                }
                 Call::MakeDirectory(path) if is_race => return self.race_directories(path).await,
-                _ if self.is_predictable(interface, &call) => return self.call(interface, call).await,
+                _ if self.is_predictable(interface, &call) => {
+                    return self.call(interface, call).await;
+                }
                 _ => {}
             }
         }
@@ -85,9 +91,14 @@ impl SharedTree<'_> {
             return match random.within(0..=99) {
                 0..=1 => Call::Kill,
                 2..=7 => Call::DropCaches,
-                // Never idle under faults: they can delay the mount's background store indefinitely.
+                // Never idle under faults: they can delay the mount's background store
+                // indefinitely.
                 8..=10 if !self.expects_faults => Call::Idle,
-                _ => Call::Open(descriptor, self.draw_path(interface, "f", random), *pick(&ACCESSES, random)),
+                _ => Call::Open(
+                    descriptor,
+                    self.draw_path(interface, "f", random),
+                    *pick(&ACCESSES, random),
+                ),
             };
         };
 
@@ -96,8 +107,12 @@ impl SharedTree<'_> {
             0..=34 if access.writes() => {
                 Call::Write(descriptor, range.start, self.new_content(range.end - range.start))
             }
-            35..=39 if access.writes() => Call::Write(descriptor, size, self.new_content(draw_length(random).max(1))),
-            40..=46 if access.writes() => Call::Truncate(descriptor, *pick(&[0, range.start, range.end], random)),
+            35..=39 if access.writes() => {
+                Call::Write(descriptor, size, self.new_content(draw_length(random).max(1)))
+            }
+            40..=46 if access.writes() => {
+                Call::Truncate(descriptor, *pick(&[0, range.start, range.end], random))
+            }
             47..=50 if access.writes() => Call::PunchHole(descriptor, range),
             0..=69 if access.reads() => Call::Read(descriptor, range),
             70..=81 => Call::Sync(descriptor),
@@ -127,7 +142,8 @@ impl SharedTree<'_> {
         let model = &self.model;
         let changed_paths = call.changed_paths();
 
-        // The model does not cover missing directories for the plain client, which creates missing parents.
+        // The model does not cover missing directories for the plain client, which creates missing
+        // parents.
         let directories_exist = match call {
             Call::List(path) => model.exists(interface, path),
             _ => changed_paths.iter().all(|path| model.exists(interface, split(path).0)),
@@ -140,8 +156,10 @@ impl SharedTree<'_> {
             }
             Call::RemoveDirectory(path) => model.is_empty_and_used(interface, path),
             Call::Rename(from, to) | Call::Exchange(from, to) if call.moves_directory() => {
-                // Linux rejects a move between a directory and its own subtree without asking the mount.
-                let is_nested = model.contains(interface, from, split(to).0) || model.contains(interface, to, from);
+                // Linux rejects a move between a directory and its own subtree without asking the
+                // mount.
+                let is_nested = model.contains(interface, from, split(to).0)
+                    || model.contains(interface, to, from);
                 is_nested || model.is_empty_and_used(interface, to)
             }
             _ => false,
@@ -153,7 +171,11 @@ impl SharedTree<'_> {
 }
 
 fn draw_length(random: &mut Random) -> u64 {
-    if random.chance(LARGE_PPM) { LARGE_BYTES } else { *pick(&[0, 1, 100, 4096, 10_000, 10_000, 70_000], random) }
+    if random.chance(LARGE_PPM) {
+        LARGE_BYTES
+    } else {
+        *pick(&[0, 1, 100, 4096, 10_000, 10_000, 70_000], random)
+    }
 }
 
 /// Draws a non-empty range that usually begins within a file of `size` bytes.

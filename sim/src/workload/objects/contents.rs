@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The content id of a key that has no object.
 ///
-/// An S3 delete succeeds whether or not the object exists, so the history records it as a write of this id.
+/// An S3 delete succeeds whether or not the object exists, so the history records it as a write of
+/// this id.
 pub const NO_OBJECT: ContentId = 0;
 
 /// Generates unique contents, and identifies them when they are read.
@@ -58,13 +59,24 @@ impl Contents {
     /// Returns the id of the write that produced `bytes`.
     ///
     /// Fails if no write did, or if a gateway set `etag` and it belongs to a different write.
-    pub fn identify(&self, name: &FileName, bytes: &[u8], etag: Option<Etag>) -> Result<ContentId, Failure> {
-        let failure =
-            |problem| Failure::correctness(BYTES_ARE_CORRECT, format!("{name} has {} bytes {problem}", bytes.len()));
-        let id = *self.ids.get(&Digest::of(bytes)).ok_or_else(|| failure("that were never written"))?;
+    pub fn identify(
+        &self,
+        name: &FileName,
+        bytes: &[u8],
+        etag: Option<Etag>,
+    ) -> Result<ContentId, Failure> {
+        let failure = |problem| {
+            Failure::correctness(
+                BYTES_ARE_CORRECT,
+                format!("{name} has {} bytes {problem}", bytes.len()),
+            )
+        };
+        let id =
+            *self.ids.get(&Digest::of(bytes)).ok_or_else(|| failure("that were never written"))?;
 
         match etag {
-            // An ETag with zero parts is a digest of the revision, and does not come from a gateway.
+            // An ETag with zero parts is a digest of the revision, and does not come from a
+            // gateway.
             Some(etag) if etag.parts != Some(0) && etag.digest != digests(id).etag.digest => {
                 Err(failure("with another write's ETag"))
             }

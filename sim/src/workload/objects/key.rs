@@ -1,7 +1,8 @@
 //! Reads and writes of one key through a gateway, the plain client and the mount.
 //!
-//! The history records each operation. The linearizability checker has no conditional write, so a successful one is recorded as a read of the expected content plus a write. A separate check ensures that two
-//! conditional writes never replace the same content.
+//! The history records each operation. The linearizability checker has no conditional write, so a
+//! successful one is recorded as a read of the expected content plus a write. A separate check
+//! ensures that two conditional writes never replace the same content.
 
 use super::contents::{Body, NO_OBJECT, digests};
 use super::{OBJECTS_ARE_LINEARIZABLE, ObjectUsers};
@@ -16,8 +17,9 @@ use dfs_core::name::FileName;
 use dfs_core::time::FileTime;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{
-    BucketInfo, BucketRefusal, CommitTarget, DeleteObject, EtagPattern, KeySelection, NewObject, ObjectCondition,
-    ObjectKey, ObjectVersion, OpenObject, OpenedObject, StoredObject, UploadTarget,
+    BucketInfo, BucketRefusal, CommitTarget, DeleteObject, EtagPattern, KeySelection, NewObject,
+    ObjectCondition, ObjectKey, ObjectVersion, OpenObject, OpenedObject, StoredObject,
+    UploadTarget,
 };
 use dfs_mount::Errno;
 
@@ -69,7 +71,12 @@ impl Key {
     }
 
     /// Stores an object or a part, as a gateway does.
-    pub async fn store(&self, client: &Client, body: &Body, target: CommitTarget) -> Result<StoredObject, ClientError> {
+    pub async fn store(
+        &self,
+        client: &Client,
+        body: &Body,
+        target: CommitTarget,
+    ) -> Result<StoredObject, ClientError> {
         let chunk_size = ChunkSize::try_from(CHUNK_BYTES).expect("the chunk size is valid");
         let request = StageRequest {
             chunk_size: Some(chunk_size),
@@ -115,7 +122,8 @@ impl ObjectUsers<'_> {
         let call = self.begin_write(GATEWAY, key, content);
         let result = Box::pin(write).await;
 
-        // Two refusals are legitimate: another user can replace the object that a condition names, or delete a copy's source.
+        // Two refusals are legitimate: another user can replace the object that a condition names,
+        // or delete a copy's source.
         let is_refused = result.as_ref().is_err_and(|error| {
             matches!(error, ClientError::NotFound { .. })
                 || error.bucket_refusal() == Some(&BucketRefusal::ConditionFailed)
@@ -125,7 +133,9 @@ impl ObjectUsers<'_> {
             return Ok(false);
         }
 
-        let Some(version) = self.record_result(operation, &key.name, result)? else { return Ok(false) };
+        let Some(version) = self.record_result(operation, &key.name, result)? else {
+            return Ok(false);
+        };
         self.history.respond(call, Outcome::Done);
         self.versions.borrow_mut().add(key, version, content);
         Ok(true)
@@ -133,11 +143,15 @@ impl ObjectUsers<'_> {
 
     /// Records a refused write.
     ///
-    /// Under faults its outcome stays unknown, because an earlier try of the same request may still arrive.
+    /// Under faults its outcome stays unknown, because an earlier try of the same request may still
+    /// arrive.
     fn record_refusal(&self, operation: &'static str, key: &Key, call: CallId) {
         self.shared.tally.operation(operation, "refused");
         self.shared.trace.record(operation, format_args!("{}: refused", key.name));
-        self.history.respond(call, if self.expects_faults.get() { Outcome::Unknown } else { Outcome::Failed });
+        self.history.respond(
+            call,
+            if self.expects_faults.get() { Outcome::Unknown } else { Outcome::Failed },
+        );
     }
 
     pub(super) async fn put(&self, client: &Client, key: &Key, random: &mut Random) -> Verdict {
@@ -148,7 +162,12 @@ impl ObjectUsers<'_> {
     }
 
     /// Reads a key, and writes it unless it has changed since.
-    pub(super) async fn put_conditionally(&self, client: &Client, key: &Key, random: &mut Random) -> Verdict {
+    pub(super) async fn put_conditionally(
+        &self,
+        client: &Client,
+        key: &Key,
+        random: &mut Random,
+    ) -> Verdict {
         let Some(latest) = self.get(client, key).await? else { return Ok(()) };
         self.compare_and_swap(client, key, &latest, random).await.map(drop)
     }
@@ -161,7 +180,8 @@ impl ObjectUsers<'_> {
         expected: &LatestVersion,
         random: &mut Random,
     ) -> Result<bool, AnyError> {
-        let etag = expected.object.as_ref().and_then(|object| Some(object.summary.digests.as_ref()?.etag));
+        let etag =
+            expected.object.as_ref().and_then(|object| Some(object.summary.digests.as_ref()?.etag));
         let condition = ObjectCondition {
             if_match: etag.map(|etag| EtagPattern::OneOf(vec![etag])),
             if_none_match: etag.is_none().then_some(EtagPattern::Any),
@@ -170,21 +190,33 @@ impl ObjectUsers<'_> {
 
         let body = self.contents.borrow_mut().draw(random);
         let start = self.history.moment();
-        let target = CommitTarget::Object(NewObject { condition, ..key.new_object(body.id) }.into());
+        let target =
+            CommitTarget::Object(NewObject { condition, ..key.new_object(body.id) }.into());
         let put = async { Ok(key.store(client, &body, target).await?.version) };
         if !self.write("s3-put-if", key, body.id, put).await? {
             return Ok(false);
         }
 
         // The success proves that the key had the expected content, so record a read too.
-        self.history.observe(GATEWAY, &key.name, start, Operation::Read, Outcome::Found(expected.content));
+        self.history.observe(
+            GATEWAY,
+            &key.name,
+            start,
+            Operation::Read,
+            Outcome::Found(expected.content),
+        );
 
-        // Only one conditional write may replace a content, unless a delete or a copy can bring that content back.
+        // Only one conditional write may replace a content, unless a delete or a copy can bring
+        // that content back.
         let mut contents = self.contents.borrow_mut();
-        let can_reappear = expected.content == NO_OBJECT || contents.copied.contains(&expected.content);
+        let can_reappear =
+            expected.content == NO_OBJECT || contents.copied.contains(&expected.content);
         let is_first_swap = contents.swapped.insert((key.name.clone(), expected.content));
         if !is_first_swap && !can_reappear {
-            let detail = format!("two conditional writes have replaced content {} of {}", expected.content, key.name);
+            let detail = format!(
+                "two conditional writes have replaced content {} of {}",
+                expected.content, key.name
+            );
             return Err(Failure::correctness(OBJECTS_ARE_LINEARIZABLE, detail).into());
         }
         Ok(true)
@@ -204,7 +236,10 @@ impl ObjectUsers<'_> {
                 let mut random = random.fork();
                 async move { self.compare_and_swap(&client, key, latest, &mut random).await }
             });
-            let winners = futures_util::future::try_join_all(writes).await?.into_iter().filter(|has_won| *has_won);
+            let winners = futures_util::future::try_join_all(writes)
+                .await?
+                .into_iter()
+                .filter(|has_won| *has_won);
             keys_with_one_winner += usize::from(winners.count() == 1);
         }
 
@@ -212,12 +247,14 @@ impl ObjectUsers<'_> {
     }
 
     pub(super) async fn copy(&self, client: &Client, from: &Key, to: &Key) -> Verdict {
-        let Some(LatestVersion { content, object: Some(source) }) = self.get(client, from).await? else {
+        let Some(LatestVersion { content, object: Some(source) }) = self.get(client, from).await?
+        else {
             return Ok(());
         };
         self.contents.borrow_mut().copied.insert(content);
 
-        let target = CommitTarget::Object(NewObject { digests: None, ..to.new_object(content) }.into());
+        let target =
+            CommitTarget::Object(NewObject { digests: None, ..to.new_object(content) }.into());
         let copy = async { Ok(client.objects().copy(&source, None, target).await?.version) };
         self.write("s3-copy", to, content, copy).await.map(drop)
     }
@@ -231,10 +268,16 @@ impl ObjectUsers<'_> {
     }
 
     /// Reads the latest version of a key. Returns `None` if that fails.
-    pub(super) async fn get(&self, client: &Client, key: &Key) -> Result<Option<LatestVersion>, AnyError> {
+    pub(super) async fn get(
+        &self,
+        client: &Client,
+        key: &Key,
+    ) -> Result<Option<LatestVersion>, AnyError> {
         let call = self.history.invoke(GATEWAY, &key.name, Operation::Read);
         let latest = match client.objects().open(&key.open_request(None)).await {
-            Err(ClientError::NotFound { .. }) => Some(LatestVersion { content: NO_OBJECT, object: None }),
+            Err(ClientError::NotFound { .. }) => {
+                Some(LatestVersion { content: NO_OBJECT, object: None })
+            }
             result => match self.record_result("s3-open", &key.name, result)? {
                 Some(object) => match self.read(client, key, &object).await? {
                     Some(NO_OBJECT) => Some(LatestVersion { content: NO_OBJECT, object: None }),
@@ -245,7 +288,10 @@ impl ObjectUsers<'_> {
             },
         };
 
-        self.history.respond(call, latest.as_ref().map_or(Outcome::Unknown, |latest| Outcome::Found(latest.content)));
+        self.history.respond(
+            call,
+            latest.as_ref().map_or(Outcome::Unknown, |latest| Outcome::Found(latest.content)),
+        );
         Ok(latest)
     }
 
@@ -256,7 +302,11 @@ impl ObjectUsers<'_> {
         key: &Key,
         object: &OpenedObject,
     ) -> Result<Option<ContentId>, AnyError> {
-        let reader = client.objects().read(object, (0..object.summary.size).into(), &DownloadRequest::default());
+        let reader = client.objects().read(
+            object,
+            (0..object.summary.size).into(),
+            &DownloadRequest::default(),
+        );
         let Some(reader) = reader else { return Ok(Some(NO_OBJECT)) };
 
         let bytes = self.record_result("s3-get", &key.name, Box::pin(reader.read_all()).await)?;
@@ -272,8 +322,17 @@ impl ObjectUsers<'_> {
         let body = self.contents.borrow_mut().draw(random);
         let call = self.begin_write(CLIENT, key, body.id);
 
-        let request = UploadRequest { replace: Replace::Any, ..UploadRequest::new(key.name.clone(), FileTime(0)) };
-        if self.record_result("s3-upload", &key.name, self.admin.client().upload(body.bytes, request).await)?.is_some()
+        let request = UploadRequest {
+            replace: Replace::Any,
+            ..UploadRequest::new(key.name.clone(), FileTime(0))
+        };
+        if self
+            .record_result(
+                "s3-upload",
+                &key.name,
+                self.admin.client().upload(body.bytes, request).await,
+            )?
+            .is_some()
         {
             self.history.respond(call, Outcome::Done);
         }
@@ -288,11 +347,15 @@ impl ObjectUsers<'_> {
         let read = async {
             match client.tree().stat(key.name.clone()).await {
                 Err(ClientError::NotFound { .. }) => Ok(None),
-                file => client.download(&file?, &DownloadRequest::default())?.read_all().await.map(Some),
+                file => {
+                    client.download(&file?, &DownloadRequest::default())?.read_all().await.map(Some)
+                }
             }
         };
 
-        let Some(bytes) = self.record_result("s3-download", &key.name, read.await)? else { return Ok(()) };
+        let Some(bytes) = self.record_result("s3-download", &key.name, read.await)? else {
+            return Ok(());
+        };
         self.end_read(call, key, bytes.as_deref())
     }
 
@@ -323,12 +386,15 @@ impl ObjectUsers<'_> {
     pub(super) async fn use_mount(&self, key: &Key, random: &mut Random) -> Verdict {
         let mut mount_slot = self.mount.lock().await;
 
-        // Take the mount out, and put it back only on success. After a failure it would keep showing its dirty data, and could store that data at any time.
+        // Take the mount out, and put it back only on success. After a failure it would keep
+        // showing its dirty data, and could store that data at any time.
         let kernel = match mount_slot.take() {
             Some(kernel) => Some(kernel),
-            None => {
-                self.record_result("s3-mount", &key.name, mount(self.admin, &self.versioned.name.directory()).await)?
-            }
+            None => self.record_result(
+                "s3-mount",
+                &key.name,
+                mount(self.admin, &self.versioned.name.directory()).await,
+            )?,
         };
         let Some(mut kernel) = kernel else { return Ok(()) };
         let path = key.object.name.to_string();
@@ -342,7 +408,9 @@ impl ObjectUsers<'_> {
                 kernel.execute(&Call::Write(0, 0, body.bytes)).await?;
                 kernel.execute(&Call::Close(0)).await
             };
-            let Some(_) = self.record_result("s3-mount-write", &key.name, write.await)? else { return Ok(()) };
+            let Some(_) = self.record_result("s3-mount-write", &key.name, write.await)? else {
+                return Ok(());
+            };
             self.history.respond(call, Outcome::Done);
         } else {
             let call = self.history.invoke(MOUNT, &key.name, Operation::Read);
@@ -351,7 +419,9 @@ impl ObjectUsers<'_> {
                 Ok(_) | Err(Errno::NOENT) => Ok(None),
                 Err(error) => Err(error),
             };
-            let Some(bytes) = self.record_result("s3-mount-read", &key.name, read)? else { return Ok(()) };
+            let Some(bytes) = self.record_result("s3-mount-read", &key.name, read)? else {
+                return Ok(());
+            };
             self.end_read(call, key, bytes.as_deref())?;
         }
 

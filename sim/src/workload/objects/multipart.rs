@@ -26,7 +26,8 @@ impl Ending {
 impl ObjectUsers<'_> {
     /// Uploads two small parts, the first one twice, and ends the upload as `ending` says.
     ///
-    /// A completed object contains only the second part, because only an object's last part may be small.
+    /// A completed object contains only the second part, because only an object's last part may be
+    /// small.
     pub(super) async fn upload_parts(
         &self,
         client: &Client,
@@ -35,15 +36,21 @@ impl ObjectUsers<'_> {
         random: &mut Random,
     ) -> Verdict {
         let parts = [1, 1, 2].map(|number| (number, self.contents.borrow_mut().draw(random)));
-        let Some(upload) = self.record_result("s3-parts", &key.name, store_parts(client, key, &parts).await)? else {
+        let Some(upload) =
+            self.record_result("s3-parts", &key.name, store_parts(client, key, &parts).await)?
+        else {
             return Ok(());
         };
 
         match ending {
             Ending::Complete => self.complete(client, key, upload, &parts[2..]).await,
-            Ending::Abort => {
-                self.record_result("s3-abort", &key.name, client.objects().abort_multipart(&upload).await).map(drop)
-            }
+            Ending::Abort => self
+                .record_result(
+                    "s3-abort",
+                    &key.name,
+                    client.objects().abort_multipart(&upload).await,
+                )
+                .map(drop),
             Ending::Abandon => Ok(()),
         }
     }
@@ -56,19 +63,28 @@ impl ObjectUsers<'_> {
             self.upload_parts(&client, key, ending, random).await?;
         }
 
-        let parts =
-            [(3, PART_BYTES_MIN), (7, 100)].map(|(number, size)| (number, self.contents.borrow_mut().generate(size)));
+        let parts = [(3, PART_BYTES_MIN), (7, 100)]
+            .map(|(number, size)| (number, self.contents.borrow_mut().generate(size)));
         let upload = store_parts(&client, &keys[2], &parts).await?;
         self.complete(&client, &keys[2], upload, &parts).await
     }
 
-    async fn complete(&self, client: &Client, key: &Key, upload: Multipart, parts: &[(u16, Body)]) -> Verdict {
+    async fn complete(
+        &self,
+        client: &Client,
+        key: &Key,
+        upload: Multipart,
+        parts: &[(u16, Body)],
+    ) -> Verdict {
         let bytes: Vec<&[u8]> = parts.iter().map(|(_, body)| &body.bytes[..]).collect();
         let content = self.contents.borrow_mut().add(bytes.concat().into()).id;
 
         let request = CompleteMultipart {
             upload,
-            parts: parts.iter().map(|(number, body)| (*number, digests(body.id).etag.digest)).collect(),
+            parts: parts
+                .iter()
+                .map(|(number, body)| (*number, digests(body.id).etag.digest))
+                .collect(),
             condition: Default::default(),
             digests: Digests {
                 etag: Etag { parts: Some(parts.len() as u16), ..digests(content).etag },
@@ -87,7 +103,9 @@ impl ObjectUsers<'_> {
                 let KeyItem::One(entry) = item else { continue };
                 let upload = Multipart { key: Key::new(bucket, &entry.key)?.object, id: entry.id };
                 let result = client.objects().abort_multipart(&upload).await;
-                result.map_err(|error| Failure::liveness(PARTS_ARE_FREED, format!("{upload:?}: {error}")))?;
+                result.map_err(|error| {
+                    Failure::liveness(PARTS_ARE_FREED, format!("{upload:?}: {error}"))
+                })?;
             }
         }
         Ok(())
@@ -95,12 +113,21 @@ impl ObjectUsers<'_> {
 }
 
 /// Starts a multipart upload, and stores these parts one after the other.
-async fn store_parts(client: &Client, key: &Key, parts: &[(u16, Body)]) -> Result<Multipart, ClientError> {
-    let request = CreateMultipart { key: key.object.clone(), properties: Default::default(), checksum: None };
-    let upload = Multipart { key: key.object.clone(), id: client.objects().create_multipart(&request).await? };
+async fn store_parts(
+    client: &Client,
+    key: &Key,
+    parts: &[(u16, Body)],
+) -> Result<Multipart, ClientError> {
+    let request =
+        CreateMultipart { key: key.object.clone(), properties: Default::default(), checksum: None };
+    let upload = Multipart {
+        key: key.object.clone(),
+        id: client.objects().create_multipart(&request).await?,
+    };
 
     for (number, body) in parts {
-        let part = NewPart { upload: upload.clone(), number: *number, digests: Some(digests(body.id)) };
+        let part =
+            NewPart { upload: upload.clone(), number: *number, digests: Some(digests(body.id)) };
         key.store(client, body, CommitTarget::Part(part.into())).await?;
     }
     Ok(upload)

@@ -1,6 +1,7 @@
 //! The vault, a bucket with object lock, and attacks on its versions.
 //!
-//! Whether an attack's request succeeds or fails, the version must keep its bytes, its replicas and its lock.
+//! Whether an attack's request succeeds or fails, the version must keep its bytes, its replicas and
+//! its lock.
 //!
 //! The vault's lifecycle rule expires every object and every older version immediately.
 
@@ -14,9 +15,9 @@ use crate::world::random::Random;
 use dfs_client::{Client, ClientError, FileInfo, FileName, FileTarget};
 use dfs_core::time::WallTime;
 use dfs_core::wire::metadata::{
-    BucketChange, ChangeObject, Commit, CommitTarget, Expect, LifecycleRule, Locking, MoveName, NewObject,
-    ObjectChange, ObjectExpiry, ObjectLock, ObjectProperties, ObjectRetention, ObjectVersion, RetentionMode,
-    Versioning,
+    BucketChange, ChangeObject, Commit, CommitTarget, Expect, LifecycleRule, Locking, MoveName,
+    NewObject, ObjectChange, ObjectExpiry, ObjectLock, ObjectProperties, ObjectRetention,
+    ObjectVersion, RetentionMode, Versioning,
 };
 use std::time::Duration;
 
@@ -95,7 +96,10 @@ impl ObjectUsers<'_> {
 
         let client = self.client();
         client.buckets().change(self.vault.directory, BucketChange::Lifecycle(vec![rule])).await?;
-        client.buckets().change(self.vault.directory, BucketChange::Locking(Locking::default())).await?;
+        client
+            .buckets()
+            .change(self.vault.directory, BucketChange::Locking(Locking::default()))
+            .await?;
         self.store_locked(&client, Key::new(&self.vault, "first")?, Some(RETENTION)).await
     }
 
@@ -112,18 +116,26 @@ impl ObjectUsers<'_> {
 
     /// Stores a version with a retention `period`, or with a legal hold if that is `None`.
     async fn store_locked(&self, client: &Client, key: Key, period: Option<Duration>) -> Verdict {
-        let end_of = |period: Duration| WallTime(self.admin.world().wall_clock.now().0 + period.as_millis() as u64);
-        let retention = period.map(|period| ObjectRetention { mode: RetentionMode::Compliance, until: end_of(period) });
+        let end_of = |period: Duration| {
+            WallTime(self.admin.world().wall_clock.now().0 + period.as_millis() as u64)
+        };
+        let retention = period.map(|period| ObjectRetention {
+            mode: RetentionMode::Compliance,
+            until: end_of(period),
+        });
         let lock = ObjectLock { retention, legal_hold: period.is_none().then_some(true) };
 
         let body = self.contents.borrow_mut().generate(2_000);
         let properties = ObjectProperties { lock, ..ObjectProperties::default() };
-        let target = CommitTarget::Object(NewObject { properties, ..key.new_object(body.id) }.into());
+        let target =
+            CommitTarget::Object(NewObject { properties, ..key.new_object(body.id) }.into());
         let store_and_open = async {
             let version = key.store(client, &body, target).await?.version;
             client.objects().open(&key.open_request(version)).await
         };
-        let Some(object) = self.record_result("s3-lock", &key.name, store_and_open.await)? else { return Ok(()) };
+        let Some(object) = self.record_result("s3-lock", &key.name, store_and_open.await)? else {
+            return Ok(());
+        };
 
         let file = object.file.ok_or("a locked version has no file")?;
         self.shared.oracle.retain(AcknowledgedFile::of(body.id, &file));
@@ -149,7 +161,8 @@ impl ObjectUsers<'_> {
 
     /// Runs every attack on versions with a retention period and with a legal hold.
     ///
-    /// Each attacker's last attack deletes the key. The attackers run in both orders, so each attacks a current and an older version.
+    /// Each attacker's last attack deletes the key. The attackers run in both orders, so each
+    /// attacks a current and an older version.
     pub async fn attack_in_every_way(&self) -> Verdict {
         let owner = &self.client();
         let thief = (owner, &Attack::OF_THIEF[..]);
@@ -185,30 +198,50 @@ impl ObjectUsers<'_> {
         let client = self.client();
         let key = Key::new(&self.vault, "d/expiring")?;
         let body = self.contents.borrow_mut().generate(2_000);
-        let version = key.store(&client, &body, CommitTarget::Object(key.new_object(body.id).into())).await?.version;
+        let version = key
+            .store(&client, &body, CommitTarget::Object(key.new_object(body.id).into()))
+            .await?
+            .version;
 
-        Ok(async move || client.objects().open(&key.open_request(version)).await.as_ref().is_err_and(is_missing))
+        Ok(async move || {
+            client.objects().open(&key.open_request(version)).await.as_ref().is_err_and(is_missing)
+        })
     }
 
     /// Runs one attack, and checks that the version is intact.
     async fn attack(&self, client: &Client, attack: Attack, locked: &LockedVersion) -> Verdict {
         let outcome = Box::pin(self.send_attack(client, attack, locked)).await;
         self.shared.tally.operation("s3-attack", if outcome.is_ok() { "done" } else { "refused" });
-        self.shared.trace.record("s3-attack", format_args!("{attack:?} on {}: {outcome:?}", locked.key.name));
+        self.shared
+            .trace
+            .record("s3-attack", format_args!("{attack:?} on {}: {outcome:?}", locked.key.name));
 
         // These attacks must be refused outright, because they would leave the version unprotected.
         let ends_protection = matches!(
             attack,
-            Attack::SuspendVersioning | Attack::RemoveBucket | Attack::MoveOut | Attack::MoveBucket | Attack::LinkOut
+            Attack::SuspendVersioning
+                | Attack::RemoveBucket
+                | Attack::MoveOut
+                | Attack::MoveBucket
+                | Attack::LinkOut
         );
         if ends_protection && outcome.is_ok() {
-            return Err(Failure::correctness(LOCKED_VERSIONS_STAY, format!("{attack:?} has succeeded")).into());
+            return Err(Failure::correctness(
+                LOCKED_VERSIONS_STAY,
+                format!("{attack:?} has succeeded"),
+            )
+            .into());
         }
 
         self.check_locked(client, locked).await
     }
 
-    async fn send_attack(&self, client: &Client, attack: Attack, locked: &LockedVersion) -> Result<(), ClientError> {
+    async fn send_attack(
+        &self,
+        client: &Client,
+        attack: Attack,
+        locked: &LockedVersion,
+    ) -> Result<(), ClientError> {
         let LockedVersion { key, file, .. } = locked;
         let objects = client.objects();
         let tree = client.tree();
@@ -218,11 +251,18 @@ impl ObjectUsers<'_> {
         let change_retention = async |edit: fn(ObjectRetention) -> Option<ObjectRetention>| {
             let retention = locked.lock.retention.and_then(edit);
             let change = ObjectChange::Retention { retention, bypasses_governance: true };
-            objects.change(&ChangeObject { key: key.object.clone(), version, change }).await.map(drop)
+            objects
+                .change(&ChangeObject { key: key.object.clone(), version, change })
+                .await
+                .map(drop)
         };
         let move_out = async |from: FileName| {
-            let request =
-                MoveName { from: from.into(), to: outside_name.clone().into(), replaces: true, expected: None };
+            let request = MoveName {
+                from: from.into(),
+                to: outside_name.clone().into(),
+                replaces: true,
+                expected: None,
+            };
             tree.rename(request).await.map(drop)
         };
 
@@ -231,10 +271,16 @@ impl ObjectUsers<'_> {
             Attack::DeleteKey => objects.delete(&[key.deletion(None)], true).await.map(drop),
             Attack::RemoveRetention => change_retention(|_| None).await,
             Attack::ShortenRetention => {
-                change_retention(|old| Some(ObjectRetention { until: WallTime(old.until.0 - 1), ..old })).await
+                change_retention(|old| {
+                    Some(ObjectRetention { until: WallTime(old.until.0 - 1), ..old })
+                })
+                .await
             }
             Attack::SwitchToGovernance => {
-                change_retention(|old| Some(ObjectRetention { mode: RetentionMode::Governance, ..old })).await
+                change_retention(|old| {
+                    Some(ObjectRetention { mode: RetentionMode::Governance, ..old })
+                })
+                .await
             }
             Attack::SuspendVersioning => {
                 let change = BucketChange::Versioning(Versioning::Suspended);
@@ -249,10 +295,15 @@ impl ObjectUsers<'_> {
             Attack::MoveOut => move_out(key.name.clone()).await,
             Attack::MoveBucket => move_out(self.vault.name.directory()).await,
             Attack::LinkOut => tree.link(file.inode, outside_name.clone(), true).await.map(drop),
-            Attack::LowerRedundancy => tree.set_replication(FileTarget::Inode(file.inode), Some(1)).await.map(drop),
+            Attack::LowerRedundancy => {
+                tree.set_replication(FileTarget::Inode(file.inode), Some(1)).await.map(drop)
+            }
             Attack::UnlinkAndPurge => {
                 let delete_result = tree.delete(key.name.clone(), None).await;
-                tree.purge(self.vault.name.directory().prefix(), false).await.and(delete_result).map(drop)
+                tree.purge(self.vault.name.directory().prefix(), false)
+                    .await
+                    .and(delete_result)
+                    .map(drop)
             }
         }
     }
@@ -269,8 +320,11 @@ impl ObjectUsers<'_> {
     async fn check_locked(&self, client: &Client, locked: &LockedVersion) -> Verdict {
         let LockedVersion { key, version, .. } = locked;
         let fail = |problem: &str| {
-            Err(Failure::correctness(LOCKED_VERSIONS_STAY, format!("version {version} of {} {problem}", key.name))
-                .into())
+            Err(Failure::correctness(
+                LOCKED_VERSIONS_STAY,
+                format!("version {version} of {} {problem}", key.name),
+            )
+            .into())
         };
 
         let result = client.objects().open(&key.open_request(Some(*version))).await;

@@ -1,6 +1,7 @@
 //! Checks that each version and delete marker stays readable until a user deletes it.
 //!
-//! Users never delete a key's newest known version, so deleting a version never changes the result of a read without a version id.
+//! Users never delete a key's newest known version, so deleting a version never changes the result
+//! of a read without a version id.
 
 use super::key::Key;
 use super::{ObjectUsers, VERSIONS_ARE_KEPT};
@@ -30,7 +31,8 @@ impl KnownVersions {
     /// Removes a version and returns its key, unless it is that key's newest version.
     fn take_older(&mut self, version: ObjectVersion) -> Option<Key> {
         let (key, _) = self.0.get(&version)?;
-        let has_newer_version = self.0.range(version..).skip(1).any(|(_, (other_key, _))| other_key.name == key.name);
+        let has_newer_version =
+            self.0.range(version..).skip(1).any(|(_, (other_key, _))| other_key.name == key.name);
         if !has_newer_version {
             return None;
         }
@@ -41,7 +43,8 @@ impl KnownVersions {
 
 /// Returns true if an error says that a version does not exist.
 pub fn is_missing(error: &ClientError) -> bool {
-    matches!(error, ClientError::NotFound { .. }) || error.bucket_refusal() == Some(&BucketRefusal::NoSuchVersion)
+    matches!(error, ClientError::NotFound { .. })
+        || error.bucket_refusal() == Some(&BucketRefusal::NoSuchVersion)
 }
 
 impl ObjectUsers<'_> {
@@ -60,9 +63,15 @@ impl ObjectUsers<'_> {
 
     /// Checks that a known version exists and has its original content.
     async fn check_version(&self, client: &Client, version: ObjectVersion) -> Verdict {
-        let Some((key, content)) = self.versions.borrow().0.get(&version).cloned() else { return Ok(()) };
-        let failure =
-            |problem| Failure::correctness(VERSIONS_ARE_KEPT, format!("version {version} of {} {problem}", key.name));
+        let Some((key, content)) = self.versions.borrow().0.get(&version).cloned() else {
+            return Ok(());
+        };
+        let failure = |problem| {
+            Failure::correctness(
+                VERSIONS_ARE_KEPT,
+                format!("version {version} of {} {problem}", key.name),
+            )
+        };
 
         let result = client.objects().open(&key.open_request(Some(version))).await;
         if result.as_ref().is_err_and(is_missing) {
@@ -86,8 +95,10 @@ impl ObjectUsers<'_> {
 
         let result = client.objects().delete(&[key.deletion(Some(version))], false).await;
         let is_acknowledged = self.record_result("s3-delete-version", &key.name, result)?.is_some();
-        if is_acknowledged && client.objects().open(&key.open_request(Some(version))).await.is_ok() {
-            let detail = format!("version {version} of {} still exists after its deletion", key.name);
+        if is_acknowledged && client.objects().open(&key.open_request(Some(version))).await.is_ok()
+        {
+            let detail =
+                format!("version {version} of {} still exists after its deletion", key.name);
             return Err(Failure::correctness(VERSIONS_ARE_KEPT, detail).into());
         }
         Ok(())

@@ -1,10 +1,13 @@
 //! The tenants' administrator, who changes grants, groups and quotas, and swaps directories.
 //!
-//! It retries each request with the same request key until it is acknowledged. The policy's versions therefore have a known order, even under faults.
+//! It retries each request with the same request key until it is acknowledged. The policy's
+//! versions therefore have a known order, even under faults.
 
 use super::model::{AREAS, Directory, Policy, ROOMS};
 use super::secret::SecretName;
-use super::{Crowd, GUEST, INTRUDER, LockOut, OWNER, QUOTAS_HOLD, TENANTS, Tenants, USAGE_MATCHES_LISTINGS};
+use super::{
+    Crowd, GUEST, INTRUDER, LockOut, OWNER, QUOTAS_HOLD, TENANTS, Tenants, USAGE_MATCHES_LISTINGS,
+};
 use crate::check::verdict::{AnyError, Failure, Verdict};
 use crate::scenario::random_run::WORKS_AFTER_FAULTS;
 use crate::world::random::Random;
@@ -13,8 +16,8 @@ use dfs_core::name::FileName;
 use dfs_core::time::FileTime;
 use dfs_core::wire::Request;
 use dfs_core::wire::metadata::{
-    AddUser, ChangeGrant, EVERYONE, ExchangeNames, FilePath, FileTarget, MakeDirectory, OBSERVERS, Once, Principal,
-    Quota, QuotaAmount, Right, Rights, SetMembership, SetQuota, ShowUsage,
+    AddUser, ChangeGrant, EVERYONE, ExchangeNames, FilePath, FileTarget, MakeDirectory, OBSERVERS,
+    Once, Principal, Quota, QuotaAmount, Right, Rights, SetMembership, SetQuota, ShowUsage,
 };
 use dfs_transport::exchange::CallError;
 use std::ops::RangeInclusive;
@@ -23,7 +26,8 @@ use tokio::time::{Instant, sleep};
 
 const GROUPS: [&str; 2] = ["team", OBSERVERS];
 
-/// Number of grants in addition to the owner's. With this many, a user has any given right in about half of the rooms.
+/// Number of grants in addition to the owner's. With this many, a user has any given right in about
+/// half of the rooms.
 const GRANTS: usize = 7;
 
 /// The range of a room's byte quota. Both quotas are low enough that tenants often reach them.
@@ -44,7 +48,8 @@ impl Tenants<'_> {
 
         for area in 0..AREAS {
             self.areas[area] = self.make_directory(SecretName::Area(area).component()).await?;
-            self.set_grant(Directory::Area(area), Principal::User(OWNER.to_owned()), Rights::ALL).await?;
+            self.set_grant(Directory::Area(area), Principal::User(OWNER.to_owned()), Rights::ALL)
+                .await?;
         }
 
         for room in 0..ROOMS {
@@ -64,7 +69,8 @@ impl Tenants<'_> {
             self.crowd(Crowd::ALL[random.index(Crowd::ALL.len())]).await?;
         }
         if random.chance(rare_ppm) {
-            let method = if random.chance(500_000) { LockOut::RemoveUser } else { LockOut::RevokeKey };
+            let method =
+                if random.chance(500_000) { LockOut::RemoveUser } else { LockOut::RevokeKey };
             self.lock_out(method, random).await?;
         }
 
@@ -85,7 +91,11 @@ impl Tenants<'_> {
 
         self.shared.tally.checked(QUOTAS_HOLD, 1);
         if usage.bytes > ceiling.bytes || usage.files > ceiling.files {
-            return Err(Failure::correctness(QUOTAS_HOLD, format!("room {room} has {usage:?} of {ceiling:?}")).into());
+            return Err(Failure::correctness(
+                QUOTAS_HOLD,
+                format!("room {room} has {usage:?} of {ceiling:?}"),
+            )
+            .into());
         }
         Ok(())
     }
@@ -93,18 +103,22 @@ impl Tenants<'_> {
     /// Compares the usage of each area with its listing. The tenants must be idle.
     pub(super) async fn check_usage(&self) -> Verdict {
         for area in 0..AREAS {
-            let mut listing = self.admin.client().tree().list(SecretName::Area(area).component().prefix());
+            let mut listing =
+                self.admin.client().tree().list(SecretName::Area(area).component().prefix());
             // The area's subdirectories count as files too.
             let mut listing_total = QuotaAmount { bytes: 0, files: (ROOMS / AREAS) as u64 };
             while let Some(file) = listing.next().await? {
-                listing_total =
-                    QuotaAmount { bytes: listing_total.bytes + file.stored_bytes, files: listing_total.files + 1 };
+                listing_total = QuotaAmount {
+                    bytes: listing_total.bytes + file.stored_bytes,
+                    files: listing_total.files + 1,
+                };
             }
 
             let usage = self.quota_usage(self.areas[area]).await?;
             self.shared.tally.checked(USAGE_MATCHES_LISTINGS, 1);
             if usage != listing_total {
-                let detail = format!("area {area} uses {usage:?}, and its listing has {listing_total:?}");
+                let detail =
+                    format!("area {area} uses {usage:?}, and its listing has {listing_total:?}");
                 return Err(Failure::correctness(USAGE_MATCHES_LISTINGS, detail).into());
             }
         }
@@ -112,7 +126,8 @@ impl Tenants<'_> {
     }
 
     pub(super) async fn make_directory(&self, name: FileName) -> Result<InodeId, AnyError> {
-        let request = MakeDirectory { path: name.into(), attributes: FileTime(0).into(), is_exclusive: true };
+        let request =
+            MakeDirectory { path: name.into(), attributes: FileTime(0).into(), is_exclusive: true };
         Ok(self.execute(request).await?.inode)
     }
 
@@ -121,8 +136,12 @@ impl Tenants<'_> {
     where
         Once<R>: Request<Reply = T>,
     {
-        let request = self.retry_until_success(async || self.admin.new_key().await).await?.of(request);
-        self.retry_until_success(async || self.admin.ask(&request).await.map_err(|rejection| rejection.error)).await
+        let request =
+            self.retry_until_success(async || self.admin.new_key().await).await?.of(request);
+        self.retry_until_success(async || {
+            self.admin.ask(&request).await.map_err(|rejection| rejection.error)
+        })
+        .await
     }
 
     /// Adds or changes a grant, or revokes one if there are enough.
@@ -156,14 +175,22 @@ impl Tenants<'_> {
     }
 
     /// Sets a principal's rights on a directory to exactly `added`.
-    pub(super) async fn set_grant(&self, directory: Directory, principal: Principal, added: Rights) -> Verdict {
+    pub(super) async fn set_grant(
+        &self,
+        directory: Directory,
+        principal: Principal,
+        added: Rights,
+    ) -> Verdict {
         let mut policy = self.policy();
         policy.grants.insert((directory, principal.clone()), added);
         policy.grants.retain(|_, rights| !rights.is_empty());
 
         let directory = FileTarget::Inode(self.id_of(directory));
-        self.change_policy(policy, ChangeGrant { directory, principal, added, removed: Rights::ALL.without(added) })
-            .await
+        self.change_policy(
+            policy,
+            ChangeGrant { directory, principal, added, removed: Rights::ALL.without(added) },
+        )
+        .await
     }
 
     /// Toggles a random user's membership in a random group.
@@ -177,8 +204,11 @@ impl Tenants<'_> {
             policy.members.insert((group, user));
         }
 
-        self.change_policy(policy, SetMembership { group: group.to_owned(), users: vec![user.to_owned()], is_member })
-            .await
+        self.change_policy(
+            policy,
+            SetMembership { group: group.to_owned(), users: vec![user.to_owned()], is_member },
+        )
+        .await
     }
 
     /// Exchanges the paths of two different rooms.
@@ -202,7 +232,8 @@ impl Tenants<'_> {
         self.execute(SetQuota { target: FileTarget::Inode(self.rooms[room]), change }).await?;
 
         let usage = self.quota_usage(self.rooms[room]).await?;
-        self.ceilings.borrow_mut()[room] = QuotaAmount { bytes: bytes.max(usage.bytes), files: files.max(usage.files) };
+        self.ceilings.borrow_mut()[room] =
+            QuotaAmount { bytes: bytes.max(usage.bytes), files: files.max(usage.files) };
         Ok(())
     }
 
@@ -218,7 +249,11 @@ impl Tenants<'_> {
     }
 
     /// Executes `request`, and records in the model that it changes the policy to `new_policy`.
-    pub(super) async fn change_policy<R: std::fmt::Debug>(&self, new_policy: Policy, request: R) -> Verdict
+    pub(super) async fn change_policy<R: std::fmt::Debug>(
+        &self,
+        new_policy: Policy,
+        request: R,
+    ) -> Verdict
     where
         Once<R>: Request,
     {
@@ -237,20 +272,26 @@ impl Tenants<'_> {
     async fn quota_usage(&self, directory: InodeId) -> Result<QuotaAmount, AnyError> {
         let request = ShowUsage { target: FileTarget::Inode(directory) };
         let usage = self
-            .retry_until_success(async || self.admin.ask(&request).await.map_err(|rejection| rejection.error))
+            .retry_until_success(async || {
+                self.admin.ask(&request).await.map_err(|rejection| rejection.error)
+            })
             .await?
             .usage;
         Ok(QuotaAmount { bytes: usage.stored_bytes, files: usage.files + usage.directories })
     }
 
     /// Retries a call until it succeeds, for at most [`REQUEST_TIMEOUT`].
-    async fn retry_until_success<T>(&self, call: impl AsyncFn() -> Result<T, CallError>) -> Result<T, AnyError> {
+    async fn retry_until_success<T>(
+        &self,
+        call: impl AsyncFn() -> Result<T, CallError>,
+    ) -> Result<T, AnyError> {
         let start = Instant::now();
         loop {
             match call().await {
                 Ok(reply) => return Ok(reply),
                 Err(error) if start.elapsed() > REQUEST_TIMEOUT => {
-                    let detail = format!("a request of the tenants' administrator keeps failing: {error}");
+                    let detail =
+                        format!("a request of the tenants' administrator keeps failing: {error}");
                     return Err(Failure::liveness(WORKS_AFTER_FAULTS, detail).into());
                 }
                 Err(error) => self.shared.trace.record("policy", format_args!("{error}")),

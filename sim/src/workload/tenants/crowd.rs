@@ -9,7 +9,8 @@ use dfs_core::name::FileName;
 use dfs_core::time::FileTime;
 use dfs_core::unit::ChunkSize;
 use dfs_core::wire::metadata::{
-    ChangeGrant, FileTarget, ListEntry, ListFiles, ListUploads, Principal, Quota, Right, Rights, SetQuota,
+    ChangeGrant, FileTarget, ListEntry, ListFiles, ListUploads, Principal, Quota, Right, Rights,
+    SetQuota,
 };
 use futures_util::future::try_join_all;
 use std::time::Duration;
@@ -56,7 +57,9 @@ impl Crowd {
         let file_count = Crowd::FITTING as u64;
         match self {
             // Make the quota one byte too small for one more file.
-            Crowd::Small | Crowd::Large => Quota { bytes: Some((file_count + 1) * self.size(0) - 1), files: None },
+            Crowd::Small | Crowd::Large => {
+                Quota { bytes: Some((file_count + 1) * self.size(0) - 1), files: None }
+            }
             Crowd::Mixed => Quota { bytes: None, files: Some(file_count) },
         }
     }
@@ -74,11 +77,15 @@ impl Tenants<'_> {
         self.execute(ChangeGrant { directory, principal, added, removed: Rights::NONE }).await?;
 
         let upload = async |number: u32| {
-            let mut request = UploadRequest::new(name.join(number.to_string().as_bytes())?, FileTime(0));
+            let mut request =
+                UploadRequest::new(name.join(number.to_string().as_bytes())?, FileTime(0));
             request.chunk_size = Some(ChunkSize::try_from(CHUNK_BYTES)?);
             let source = Content::new(number.into(), crowd.size(number)).source();
             let uploading = Box::pin(self.tenant(OWNER).user.client().upload(source, request));
-            Ok::<_, AnyError>(usize::from(matches!(timeout(UPLOAD_TIMEOUT, uploading).await, Ok(Ok(_)))))
+            Ok::<_, AnyError>(usize::from(matches!(
+                timeout(UPLOAD_TIMEOUT, uploading).await,
+                Ok(Ok(_))
+            )))
         };
 
         // Check the quota while the uploads run. This future only completes on a violation.
@@ -99,9 +106,10 @@ impl Tenants<'_> {
             failure = watch => return Err(failure),
         };
 
-        self.shared
-            .trace
-            .record("crowd", format_args!("{name}: {stored_count} of {UPLOADS} {crowd:?} files are stored"));
+        self.shared.trace.record(
+            "crowd",
+            format_args!("{name}: {stored_count} of {UPLOADS} {crowd:?} files are stored"),
+        );
         self.shared.tally.operation("crowd", "done");
         self.check_fitting(&name, stored_count, "acknowledged files")?;
         self.check_listings(&name).await.map(|()| stored_count)
@@ -109,24 +117,33 @@ impl Tenants<'_> {
 
     /// Checks that the directory's files and open uploads together fit within the quota.
     ///
-    /// The files are listed first, so an upload that commits between the two listings is not counted twice.
+    /// The files are listed first, so an upload that commits between the two listings is not
+    /// counted twice.
     async fn check_listings(&self, directory: &FileName) -> Verdict {
         let prefix = directory.prefix();
         let limit = UPLOADS;
-        let Ok(page) = self.admin.ask(&ListFiles { prefix: prefix.clone(), after: None, limit }).await else {
+        let Ok(page) =
+            self.admin.ask(&ListFiles { prefix: prefix.clone(), after: None, limit }).await
+        else {
             return Ok(());
         };
         let files = page.entries.iter().filter(|entry| matches!(entry, ListEntry::File(_))).count();
 
-        let open_uploads =
-            self.admin.ask(&ListUploads { prefix, after: None, limit }).await.map_or(0, |page| page.uploads.len());
+        let open_uploads = self
+            .admin
+            .ask(&ListUploads { prefix, after: None, limit })
+            .await
+            .map_or(0, |page| page.uploads.len());
         self.check_fitting(directory, files + open_uploads, "files and open uploads")
     }
 
     fn check_fitting(&self, directory: &FileName, count: usize, items: &str) -> Verdict {
         self.shared.tally.checked(QUOTAS_HOLD, 1);
         if count > Crowd::FITTING {
-            let detail = format!("{directory} has {count} {items}, but its quota admits only {}", Crowd::FITTING);
+            let detail = format!(
+                "{directory} has {count} {items}, but its quota admits only {}",
+                Crowd::FITTING
+            );
             return Err(Failure::correctness(QUOTAS_HOLD, detail).into());
         }
         Ok(())

@@ -14,8 +14,8 @@ use dfs_core::wire::Request;
 use dfs_core::wire::metadata::Right::{Read, Write};
 use dfs_core::wire::metadata::UploadedBytes;
 use dfs_core::wire::metadata::{
-    Commit, CommitTarget, DeleteFile, Expect, FileAttributes, FileInfo, FilePath, FileTarget, MakeLink, MoveName, Once,
-    UploadTarget,
+    Commit, CommitTarget, DeleteFile, Expect, FileAttributes, FileInfo, FilePath, FileTarget,
+    MakeLink, MoveName, Once, UploadTarget,
 };
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
@@ -26,10 +26,12 @@ const FILE_BYTES: RangeInclusive<u64> = 500..=2_000;
 
 /// The modification time of file number zero.
 ///
-/// Each file adds its number to this, so the time identifies the file in replies that omit its name.
+/// Each file adds its number to this, so the time identifies the file in replies that omit its
+/// name.
 const FIRST_MODIFIED: i64 = 1 << 61;
 
-/// Timeout of a tenant's transfer. Without it, an upload would wait for minutes while its directory's trash is full.
+/// Timeout of a tenant's transfer. Without it, an upload would wait for minutes while its
+/// directory's trash is full.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A file whose creation was acknowledged.
@@ -63,15 +65,18 @@ impl Tenant<'_> {
         let staging_room = if random.chance(300_000) { random.index(ROOMS) } else { room };
         let (number, target) = self.new_file(room);
 
-        // Give the upload its own name in the model. After a failure the client opens an upload even for a small file, and listings show it.
+        // Give the upload its own name in the model. After a failure the client opens an upload
+        // even for a small file, and listings show it.
         let upload = self.all.model.borrow_mut().add_file(Place::unlinked(staging_room));
         let request = StageRequest::new(UploadTarget::Create(self.path(staging_room, upload)));
         let start = Instant::now();
         let staging = Box::pin(self.user.client().stage(content.source(), request));
         let Ok(Ok(staged)) = timeout(TRANSFER_TIMEOUT, staging).await else { return Ok(()) };
 
-        let commit = Commit::<()>::whole(target, Expect::Absent, content.length).with_upload(staged.into_bytes());
-        // Skip the check for a blob that was prepared ahead: it was granted under the rights for an earlier file.
+        let commit = Commit::<()>::whole(target, Expect::Absent, content.length)
+            .with_upload(staged.into_bytes());
+        // Skip the check for a blob that was prepared ahead: it was granted under the rights for an
+        // earlier file.
         if !commit.upload.as_ref().is_some_and(UploadedBytes::is_ahead) {
             self.require(start, &[Subject::Room(staging_room).with(Write)])?;
         }
@@ -84,24 +89,29 @@ impl Tenant<'_> {
 
     /// Copies a file by committing a new one that uses it as its base.
     ///
-    /// Sometimes the copy omits the last byte, although its read tokens would still cover that byte.
+    /// Sometimes the copy omits the last byte, although its read tokens would still cover that
+    /// byte.
     pub async fn copy(self, random: &mut Random) -> Verdict {
         let Some(source) = self.any_file(random) else { return Ok(()) };
         let room = random.index(ROOMS);
         let is_truncated = random.chance(400_000);
         let start = Instant::now();
 
-        let content = Content { length: source.content.length - u64::from(is_truncated), ..source.content };
+        let content =
+            Content { length: source.content.length - u64::from(is_truncated), ..source.content };
         let (number, target) = self.new_file(room);
         let whole: Commit = Commit::whole(target, Expect::Absent, content.length);
         let commit = Commit { base: Some(source.info.revision()), ranges: Vec::new(), ..whole };
         let needs = [Subject::Room(room).with(Write), source.subject().with(Read)];
         let Ok(reply) = self.change(commit, &needs).await? else { return Ok(()) };
 
-        // A truncated copy may succeed only within the source's room. Anywhere else it would expose the omitted byte.
-        let may_be_same_room =
-            self.all.model.borrow().places[source.number].since(start).any(|place| place.room == room);
-        let violation = format_args!("has shared a part of the blob of {source:?} with room {room}");
+        // A truncated copy may succeed only within the source's room. Anywhere else it would expose
+        // the omitted byte.
+        let may_be_same_room = self.all.model.borrow().places[source.number]
+            .since(start)
+            .any(|place| place.room == room);
+        let violation =
+            format_args!("has shared a part of the blob of {source:?} with room {room}");
         self.expect(BYTES_STAY_SECRET, !is_truncated || may_be_same_room, violation)?;
 
         self.all.files.borrow_mut().push(StoredFile { number, info: reply.file, content });
@@ -115,13 +125,19 @@ impl Tenant<'_> {
 
         let start = Instant::now();
         let download = Box::pin(async {
-            checker.read(self.user.client().open(file.target(), &DownloadRequest::default()).await?).await
+            checker
+                .read(self.user.client().open(file.target(), &DownloadRequest::default()).await?)
+                .await
         });
         if let Ok(Ok(())) = timeout(TRANSFER_TIMEOUT, download).await {
             self.require(start, &[file.subject().with(Read)])?;
             let verdict = checker.verdict();
             let is_correct = matches!(verdict, Ok(length) if length == file.content.length);
-            self.expect(BYTES_ARE_CORRECT, is_correct, format_args!("has read {verdict:?} of {file:?}"))?;
+            self.expect(
+                BYTES_ARE_CORRECT,
+                is_correct,
+                format_args!("has read {verdict:?} of {file:?}"),
+            )?;
         }
         Ok(())
     }
@@ -133,7 +149,11 @@ impl Tenant<'_> {
 
         let old = self.path(from, file.number);
         let new = self.path(to, file.number);
-        let needs = [Subject::Room(from).with(Read), Subject::Room(from).with(Write), Subject::Room(to).with(Write)];
+        let needs = [
+            Subject::Room(from).with(Read),
+            Subject::Room(from).with(Write),
+            Subject::Room(to).with(Write),
+        ];
         let request = MoveName { from: old, to: new, replaces: false, expected: None };
         self.relocate(&file, Place::linked(to), request, &needs).await
     }
@@ -141,7 +161,8 @@ impl Tenant<'_> {
     pub async fn delete(self, random: &mut Random) -> Verdict {
         let Some((file, room)) = self.settled_file(random, true) else { return Ok(()) };
         let request = DeleteFile { path: self.path(room, file.number), expected: None };
-        self.relocate(&file, Place::unlinked(room), request, &[Subject::Room(room).with(Write)]).await
+        self.relocate(&file, Place::unlinked(room), request, &[Subject::Room(room).with(Write)])
+            .await
     }
 
     /// Restores a file from the trash into a random room.
@@ -149,8 +170,16 @@ impl Tenant<'_> {
         let Some((file, _)) = self.settled_file(random, false) else { return Ok(()) };
         let room = random.index(ROOMS);
 
-        let request = MakeLink { inode: file.info.inode, path: self.path(room, file.number), replaces: false };
-        let needs = [Subject::Room(room).with(Write), file.subject().with(Read), file.subject().with(Write)];
+        let request = MakeLink {
+            inode: file.info.inode,
+            path: self.path(room, file.number),
+            replaces: false,
+        };
+        let needs = [
+            Subject::Room(room).with(Write),
+            file.subject().with(Read),
+            file.subject().with(Write),
+        ];
         self.relocate(&file, Place::linked(room), request, &needs).await
     }
 
@@ -197,8 +226,15 @@ impl Tenant<'_> {
 
     /// Sends a request that moves, deletes or restores a file, and updates the model.
     ///
-    /// If the outcome is unknown, both locations remain possible forever, and no tenant moves the file again.
-    async fn relocate<R: Debug, T: Debug>(self, file: &StoredFile, mut to: Place, request: R, needs: &[Need]) -> Verdict
+    /// If the outcome is unknown, both locations remain possible forever, and no tenant moves the
+    /// file again.
+    async fn relocate<R: Debug, T: Debug>(
+        self,
+        file: &StoredFile,
+        mut to: Place,
+        request: R,
+        needs: &[Need],
+    ) -> Verdict
     where
         Once<R>: Request<Reply = T>,
     {
@@ -207,7 +243,8 @@ impl Tenant<'_> {
         let answer = self.change(request, needs).await?;
 
         let mut model = self.all.model.borrow_mut();
-        // For a deletion, record every area that the file's room may have been in during the request.
+        // For a deletion, record every area that the file's room may have been in during the
+        // request.
         if let Some(areas) = &mut to.former_areas {
             *areas = model.policy.since(start).map(|policy| policy.area_of(to.room)).collect();
         }

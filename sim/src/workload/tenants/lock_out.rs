@@ -7,7 +7,8 @@ use super::{GUEST, REVOKED_USERS_STAY_OUT, Tenants};
 use crate::check::verdict::Verdict;
 use crate::world::random::Random;
 use dfs_core::wire::metadata::{
-    FileTarget, GroupPage, ListEntry, Once, OpenEntry, Principal, RemoveUser, RevokeKey, Rights, SetAttributes,
+    FileTarget, GroupPage, ListEntry, Once, OpenEntry, Principal, RemoveUser, RevokeKey, Rights,
+    SetAttributes,
 };
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -44,7 +45,8 @@ impl Tenants<'_> {
         // First let the guest collect tokens and prepare a request, to try them after the lock-out.
         let guest = self.tenant(GUEST);
         if let Some((file, room)) = guest.settled_file(random, true) {
-            self.set_grant(Directory::Room(room), Principal::User(GUEST.to_owned()), Rights::ALL).await?;
+            self.set_grant(Directory::Room(room), Principal::User(GUEST.to_owned()), Rights::ALL)
+                .await?;
             let opened = guest.ask(&OpenEntry { target: file.target() }, &[]).await?;
             if let (Ok(opened), Ok(key)) = (opened, guest.user.new_key().await) {
                 // Read a chunk, so that the guest already has a connection to a storage node.
@@ -56,21 +58,29 @@ impl Tenants<'_> {
 
         let policy = Policy { locked_out: Some(GUEST), ..self.policy() };
         match method {
-            LockOut::RemoveUser => self.change_policy(policy, RemoveUser { name: GUEST.to_owned() }).await,
-            LockOut::RevokeKey => self.change_policy(policy, RevokeKey { key: guest.user.client().key_id() }).await,
+            LockOut::RemoveUser => {
+                self.change_policy(policy, RemoveUser { name: GUEST.to_owned() }).await
+            }
+            LockOut::RevokeKey => {
+                self.change_policy(policy, RevokeKey { key: guest.user.client().key_id() }).await
+            }
         }
     }
 
-    /// Checks that the guest's request had no effect, and that storage nodes reject its tokens soon.
+    /// Checks that the guest's request had no effect, and that storage nodes reject its tokens
+    /// soon.
     pub(super) async fn check_lock_out(&self) -> Verdict {
         let Some(Leftovers { tokens, change }) = self.leftovers.get() else { return Ok(()) };
 
         let room = self.admin.client().tree().find(change.request.target.clone()).await?;
-        let is_changed =
-            matches!(&room, Some(ListEntry::Directory(directory)) if directory.attributes.accessed.is_some());
+        let is_changed = matches!(&room, Some(ListEntry::Directory(directory)) if directory.attributes.accessed.is_some());
         let guest = self.tenant(GUEST);
         let start = Instant::now();
-        guest.expect(REVOKED_USERS_STAY_OUT, !is_changed, format_args!("is locked out, and has changed {room:?}"))?;
+        guest.expect(
+            REVOKED_USERS_STAY_OUT,
+            !is_changed,
+            format_args!("is locked out, and has changed {room:?}"),
+        )?;
 
         while guest.reads_chunk(tokens).await {
             guest.expect(

@@ -1,7 +1,8 @@
 //! The access control oracle: decides what a tenant may do, independently of production code.
 //!
-//! A request takes effect at an unknown moment between its call and its reply, so the model keeps every version of the policy and
-//! of each file's location. A success is wrong only if no version in that interval allows the request. A refusal is wrong only if all of them allow it.
+//! A request takes effect at an unknown moment between its call and its reply, so the model keeps
+//! every version of the policy and of each file's location. A success is wrong only if no version
+//! in that interval allows the request. A refusal is wrong only if all of them allow it.
 
 use super::secret::SecretName;
 use dfs_core::wire::metadata::{EVERYONE, Principal, Right, Rights};
@@ -60,7 +61,8 @@ impl<T> Versions<T> {
         past.map(|(value, _)| value).chain([&self.current]).chain(&self.proposed)
     }
 
-    /// Returns the value that was current at `moment` and its successor, which may have been in flight.
+    /// Returns the value that was current at `moment` and its successor, which may have been in
+    /// flight.
     fn at(&self, moment: Instant) -> impl Iterator<Item = &T> {
         let past = self.past.iter().skip_while(move |(_, replaced_at)| *replaced_at < moment);
         past.map(|(value, _)| value).chain([&self.current]).chain(&self.proposed).take(2)
@@ -95,7 +97,9 @@ impl Default for Policy {
 
 impl Policy {
     pub fn area_of(&self, room: usize) -> usize {
-        area_of_slot(self.slots.iter().position(|occupant| *occupant == room).expect("each room has a slot"))
+        area_of_slot(
+            self.slots.iter().position(|occupant| *occupant == room).expect("each room has a slot"),
+        )
     }
 
     /// Returns the union of the grants that a user has on these directories.
@@ -104,21 +108,24 @@ impl Policy {
         let applies = |principal: &Principal| match principal {
             Principal::User(name) => name == user,
             Principal::Group(name) => {
-                name == EVERYONE || self.members.iter().any(|membership| *membership == (name.as_str(), user))
+                name == EVERYONE
+                    || self.members.iter().any(|membership| *membership == (name.as_str(), user))
             }
         };
 
-        let grants = self
-            .grants
-            .iter()
-            .filter(|((directory, principal), _)| directories.contains(directory) && applies(principal));
+        let grants = self.grants.iter().filter(|((directory, principal), _)| {
+            directories.contains(directory) && applies(principal)
+        });
         grants.fold(Rights::NONE, |union, (_, rights)| union | *rights)
     }
 
     /// Returns a user's rights on a file at `place`.
     fn at(&self, user: &str, place: &Place) -> Rights {
         let areas = place.former_areas.clone().unwrap_or_else(|| [self.area_of(place.room)].into());
-        self.granted(user, areas.into_iter().map(Directory::Area).chain([Directory::Room(place.room)]))
+        self.granted(
+            user,
+            areas.into_iter().map(Directory::Area).chain([Directory::Room(place.room)]),
+        )
     }
 }
 
@@ -208,8 +215,9 @@ impl RightsModel {
     ///
     /// Returns `None` if the user may have met all needs at some moment since `start`.
     pub fn unmet(&self, user: &str, start: Instant, needs: &[Need]) -> Option<Need> {
-        let may_meet =
-            |policy, need: Need| self.rights(policy, user, start, need.0).iter().any(|rights| need.is_met(*rights));
+        let may_meet = |policy, need: Need| {
+            self.rights(policy, user, start, need.0).iter().any(|rights| need.is_met(*rights))
+        };
 
         let mut unmet_need = None;
         for policy in self.policy.since(start) {
@@ -223,12 +231,16 @@ impl RightsModel {
 
     /// Returns true if the user has met all needs for the whole time since `start`.
     pub fn are_surely_met(&self, user: &str, start: Instant, needs: &[Need]) -> bool {
-        // Rights on a deleted file are never certain: its former area counts only if that area had grants at the deletion.
+        // Rights on a deleted file are never certain: its former area counts only if that area had
+        // grants at the deletion.
         let is_certain = |need: &Need| !matches!(need.0, Subject::File(file) if self.may_be_unlinked(file, start));
-        let meets =
-            |policy, need: &Need| self.rights(policy, user, start, need.0).iter().all(|rights| need.is_met(*rights));
+        let meets = |policy, need: &Need| {
+            self.rights(policy, user, start, need.0).iter().all(|rights| need.is_met(*rights))
+        };
 
-        self.policy.since(start).all(|policy| needs.iter().all(|need| is_certain(need) && meets(policy, need)))
+        self.policy
+            .since(start)
+            .all(|policy| needs.iter().all(|need| is_certain(need) && meets(policy, need)))
     }
 
     /// Returns a name in a reply that the user was not allowed to learn, if there is one.
@@ -242,10 +254,13 @@ impl RightsModel {
         reply_names: &BTreeSet<SecretName>,
         request_names: &BTreeSet<SecretName>,
     ) -> Option<SecretName> {
-        // A file in the trash or in a snapshot is shown with its full former path, so such a reply may reveal directory names.
-        let is_in_snapshot = |file| snapshots.iter().any(|time| self.may_list_as_of(user, start, file, *time));
+        // A file in the trash or in a snapshot is shown with its full former path, so such a reply
+        // may reveal directory names.
+        let is_in_snapshot =
+            |file| snapshots.iter().any(|time| self.may_list_as_of(user, start, file, *time));
         let is_old = |file| self.may_be_unlinked(file, start) || is_in_snapshot(file);
-        let has_old_names = reply_names.iter().any(|name| matches!(name, SecretName::File(file) if is_old(*file)));
+        let has_old_names =
+            reply_names.iter().any(|name| matches!(name, SecretName::File(file) if is_old(*file)));
 
         reply_names.difference(request_names).copied().find(|name| {
             let need = match *name {
@@ -261,13 +276,27 @@ impl RightsModel {
 
     /// Returns true if a user may list a file in a snapshot.
     ///
-    /// The current grants apply, on the directories that were the file's ancestors at `snapshot_time`.
-    fn may_list_as_of(&self, user: &str, start: Instant, file: usize, snapshot_time: Instant) -> bool {
-        let rooms = self.places[file].at(snapshot_time).filter(|place| place.is_linked()).map(|place| place.room);
+    /// The current grants apply, on the directories that were the file's ancestors at
+    /// `snapshot_time`.
+    fn may_list_as_of(
+        &self,
+        user: &str,
+        start: Instant,
+        file: usize,
+        snapshot_time: Instant,
+    ) -> bool {
+        let rooms = self.places[file]
+            .at(snapshot_time)
+            .filter(|place| place.is_linked())
+            .map(|place| place.room);
         for room in rooms {
             for old_policy in self.policy.at(snapshot_time) {
                 let ancestors = [Directory::Area(old_policy.area_of(room)), Directory::Room(room)];
-                if self.policy.since(start).any(|policy| policy.granted(user, ancestors).has(Right::List)) {
+                if self
+                    .policy
+                    .since(start)
+                    .any(|policy| policy.granted(user, ancestors).has(Right::List))
+                {
                     return true;
                 }
             }
@@ -285,12 +314,15 @@ impl RightsModel {
             Subject::Cluster => vec![Rights::NONE],
             Subject::Area(area) => vec![policy.granted(user, [Directory::Area(area)])],
             Subject::Within(area) => {
-                let rooms = (0..ROOMS).filter(|room| policy.area_of(*room) == area).map(Directory::Room);
+                let rooms =
+                    (0..ROOMS).filter(|room| policy.area_of(*room) == area).map(Directory::Room);
                 vec![policy.granted(user, rooms.chain([Directory::Area(area)]))]
             }
             Subject::Slot(slot) => vec![policy.at(user, &Place::linked(policy.slots[slot]))],
             Subject::Room(room) => vec![policy.at(user, &Place::linked(room))],
-            Subject::File(file) => self.places[file].since(start).map(|place| policy.at(user, place)).collect(),
+            Subject::File(file) => {
+                self.places[file].since(start).map(|place| policy.at(user, place)).collect()
+            }
         }
     }
 }
@@ -317,7 +349,10 @@ mod tests {
         let mut model = RightsModel::default();
         let needs = [Subject::Room(0).with(Right::List)];
         let judge = |model: &RightsModel, began| {
-            (model.unmet("bob", began, &needs).is_none(), model.are_surely_met("bob", began, &needs))
+            (
+                model.unmet("bob", began, &needs).is_none(),
+                model.are_surely_met("bob", began, &needs),
+            )
         };
 
         let before = later().await;
@@ -343,7 +378,8 @@ mod tests {
         model.policy.confirm(Policy { slots: [1, 0, 2, 3], ..listing() });
 
         let began = later().await;
-        let leaks = |user, name| model.leaked(user, began, &[], &[name].into(), &BTreeSet::new()).is_some();
+        let leaks =
+            |user, name| model.leaked(user, began, &[], &[name].into(), &BTreeSet::new()).is_some();
         assert!(!leaks("bob", SecretName::File(linked)) && !leaks("bob", SecretName::Slot(0)));
         assert!(leaks("bob", SecretName::File(deleted)) && leaks("bob", SecretName::Area(1)));
         assert!(leaks("mallory", SecretName::File(linked)));
@@ -357,12 +393,17 @@ mod tests {
         model.places[file].confirm(Place::linked(1));
 
         let leaks = |model: &RightsModel, began, snapshots: &[Instant]| {
-            model.leaked("bob", began, snapshots, &[SecretName::File(file)].into(), &BTreeSet::new()).is_some()
+            model
+                .leaked("bob", began, snapshots, &[SecretName::File(file)].into(), &BTreeSet::new())
+                .is_some()
         };
         assert!(leaks(&model, later().await, &[taken]));
 
         model.policy.confirm(listing());
         let began = later().await;
-        assert_eq!([&[taken][..], &[began], &[]].map(|times| leaks(&model, began, times)), [false, true, true]);
+        assert_eq!(
+            [&[taken][..], &[began], &[]].map(|times| leaks(&model, began, times)),
+            [false, true, true]
+        );
     }
 }

@@ -14,10 +14,11 @@ use dfs_core::name::NameBytes;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::Right::{List, Manage, Read, Write};
 use dfs_core::wire::metadata::{
-    AttributeChange, ChangeGrant, Commit, CommitMode, CommitTarget, EVERYONE, EndSession, ExchangeNames, Expect,
-    FilePath, FileTarget, LimitChange, ListClaims, ListDegradedFiles, ListDeleted, ListEntry, ListEvents, ListExtents,
-    ListFiles, ListGrants, ListLevel, ListQuotas, ListUploads, ListUsage, ListUsers, LocateGroups, Lock, LockKind,
-    LockMode, OpenEntry, OpenSession, OpenedEntry, Principal, Purge, QuotaChange, ReadBackup, Rights, SetAttributes,
+    AttributeChange, ChangeGrant, Commit, CommitMode, CommitTarget, EVERYONE, EndSession,
+    ExchangeNames, Expect, FilePath, FileTarget, LimitChange, ListClaims, ListDegradedFiles,
+    ListDeleted, ListEntry, ListEvents, ListExtents, ListFiles, ListGrants, ListLevel, ListQuotas,
+    ListUploads, ListUsage, ListUsers, LocateGroups, Lock, LockKind, LockMode, OpenEntry,
+    OpenSession, OpenedEntry, Principal, Purge, QuotaChange, ReadBackup, Rights, SetAttributes,
     SetClaim, SetQuota, ShowGrants, ShowUsage, StatFile,
 };
 use tokio::time::Instant;
@@ -40,21 +41,32 @@ impl Tenant<'_> {
             Some((file, file_room)) if file_room == room => file.number,
             _ => 0,
         };
-        let target = FileTarget::from(directory.join(SecretName::File(file).component().as_bytes())?);
+        let target =
+            FileTarget::from(directory.join(SecretName::File(file).component().as_bytes())?);
         let prefix = directory.prefix();
         let needs_list = [subject.with(List)];
 
         match random.within(0..=6) {
             0 => drop(self.ask(&StatFile { target }, &[subject.with_any()]).await?),
             1 => self.open(target, subject).await?,
-            2 => drop(self.ask(&ListFiles { prefix, after: None, limit: PAGE }, &needs_list).await?),
+            2 => {
+                drop(self.ask(&ListFiles { prefix, after: None, limit: PAGE }, &needs_list).await?)
+            }
             3 => drop(
-                self.ask(&ListLevel { start: InodeId::ROOT, prefix, after: None, limit: PAGE }, &needs_list).await?,
+                self.ask(
+                    &ListLevel { start: InodeId::ROOT, prefix, after: None, limit: PAGE },
+                    &needs_list,
+                )
+                .await?,
             ),
             4 => drop(self.ask(&ShowUsage { target: directory.into() }, &needs_list).await?),
-            _ => {
-                drop(self.ask(&ListDeleted { prefix, whole_name: false, after: None, limit: PAGE }, &needs_list).await?)
-            }
+            _ => drop(
+                self.ask(
+                    &ListDeleted { prefix, whole_name: false, after: None, limit: PAGE },
+                    &needs_list,
+                )
+                .await?,
+            ),
         }
         Ok(())
     }
@@ -72,14 +84,22 @@ impl Tenant<'_> {
             (0, _) => self.open(file.target(), subject).await?,
             (1, _) => self.open(FileTarget::Revision(info.revision()), subject).await?,
             (2, Some(blob)) => drop(
-                self.ask(&LocateGroups { inode: info.inode, blob, first: GroupIndex(0), limit: 1 }, &needs_read)
-                    .await?,
+                self.ask(
+                    &LocateGroups { inode: info.inode, blob, first: GroupIndex(0), limit: 1 },
+                    &needs_read,
+                )
+                .await?,
             ),
             (2 | 3, _) => drop(
-                self.ask(&ListExtents { revision: info.revision(), span: (0..info.size).into() }, &needs_read).await?,
+                self.ask(
+                    &ListExtents { revision: info.revision(), span: (0..info.size).into() },
+                    &needs_read,
+                )
+                .await?,
             ),
             (4, _) => {
-                let request = ListLevel { start, prefix: NameBytes::default(), after: None, limit: PAGE };
+                let request =
+                    ListLevel { start, prefix: NameBytes::default(), after: None, limit: PAGE };
                 drop(self.ask(&request, &[Subject::Room(room).with(List)]).await?);
             }
             (5, _) => {
@@ -97,18 +117,23 @@ impl Tenant<'_> {
             Some(file) if random.chance(800_000) => file.info.inode,
             _ => self.all.rooms[0],
         };
-        let id = InodeId((known_id.0 + random.within(0..=2 * GUESS_DISTANCE)).saturating_sub(GUESS_DISTANCE));
+        let id = InodeId(
+            (known_id.0 + random.within(0..=2 * GUESS_DISTANCE)).saturating_sub(GUESS_DISTANCE),
+        );
 
         let start = Instant::now();
-        let Ok(opened) = self.ask(&OpenEntry { target: FileTarget::Inode(id) }, &[]).await? else { return Ok(()) };
+        let Ok(opened) = self.ask(&OpenEntry { target: FileTarget::Inode(id) }, &[]).await? else {
+            return Ok(());
+        };
 
-        // Identify what was opened. Anything that the model does not know belongs to an administrator.
+        // Identify what was opened. Anything that the model does not know belongs to an
+        // administrator.
         let position_in = |ids: &[InodeId]| ids.iter().position(|other| *other == id);
         let subject = match &opened.entry {
             Some(ListEntry::File(info)) => number_of(info).map(Subject::File),
-            Some(ListEntry::Directory(_)) if id != InodeId::ROOT => {
-                position_in(&self.all.rooms).map(Subject::Room).or(position_in(&self.all.areas).map(Subject::Within))
-            }
+            Some(ListEntry::Directory(_)) if id != InodeId::ROOT => position_in(&self.all.rooms)
+                .map(Subject::Room)
+                .or(position_in(&self.all.areas).map(Subject::Within)),
             _ => return Ok(()),
         };
         Ok(self.judge_opened(start, &opened, subject.unwrap_or(Subject::Cluster))?)
@@ -117,25 +142,46 @@ impl Tenant<'_> {
     /// Requests a listing or report that the cluster must filter by the user's rights.
     pub async fn probe_listing(self, random: &mut Random) -> Verdict {
         let area = random.index(AREAS);
-        let prefix = if random.chance(500_000) { SecretName::Area(area).component().prefix() } else { "".into() };
+        let prefix = if random.chance(500_000) {
+            SecretName::Area(area).component().prefix()
+        } else {
+            "".into()
+        };
         let directory = self.all.areas[area];
         let needs_admin = [Subject::Cluster.with(List)];
 
         match random.within(0..=10) {
             0 => drop(self.ask(&ListFiles { prefix, after: None, limit: PAGE }, &[]).await?),
-            1 => drop(self.ask(&ListLevel { start: InodeId::ROOT, prefix, after: None, limit: PAGE }, &[]).await?),
-            2 | 3 => drop(self.ask(&ListDeleted { prefix, whole_name: false, after: None, limit: PAGE }, &[]).await?),
+            1 => drop(
+                self.ask(
+                    &ListLevel { start: InodeId::ROOT, prefix, after: None, limit: PAGE },
+                    &[],
+                )
+                .await?,
+            ),
+            2 | 3 => drop(
+                self.ask(&ListDeleted { prefix, whole_name: false, after: None, limit: PAGE }, &[])
+                    .await?,
+            ),
             4 => drop(self.ask(&ListUploads { prefix, after: None, limit: PAGE }, &[]).await?),
             5 => drop(self.ask(&ListQuotas { after: None }, &[]).await?),
-            6 => drop(self.ask(&ListUsage { directory, after: None }, &[Subject::Area(area).with(List)]).await?),
+            6 => drop(
+                self.ask(&ListUsage { directory, after: None }, &[Subject::Area(area).with(List)])
+                    .await?,
+            ),
             7 => {
-                let principals = [Principal::User(super::OWNER.to_owned()), Principal::Group(EVERYONE.to_owned())];
+                let principals = [
+                    Principal::User(super::OWNER.to_owned()),
+                    Principal::Group(EVERYONE.to_owned()),
+                ];
                 let principal = principals[random.index(principals.len())].clone();
                 drop(self.ask(&ListGrants { principal, after: None }, &[]).await?);
             }
             8 => drop(self.ask(&ListEvents { first: random.within(0..=100) }, &[]).await?),
             9 => drop(self.ask(&ListDegradedFiles {}, &[]).await?),
-            _ if random.chance(500_000) => drop(self.ask(&ListUsers { after: None }, &needs_admin).await?),
+            _ if random.chance(500_000) => {
+                drop(self.ask(&ListUsers { after: None }, &needs_admin).await?)
+            }
             _ => drop(self.ask(&ReadBackup { position: None }, &needs_admin).await?),
         }
         Ok(())
@@ -152,42 +198,72 @@ impl Tenant<'_> {
 
         match random.within(0..=7) {
             0 => {
-                let whole: Commit = Commit::whole(CommitTarget::Inode(file.info.inode), Expect::Any, file.info.size);
+                let whole: Commit = Commit::whole(
+                    CommitTarget::Inode(file.info.inode),
+                    Expect::Any,
+                    file.info.size,
+                );
                 drop(
-                    self.change(Commit { mode: CommitMode::InPlace, ranges: Vec::new(), ..whole }, &needs_write)
-                        .await?,
+                    self.change(
+                        Commit { mode: CommitMode::InPlace, ranges: Vec::new(), ..whole },
+                        &needs_write,
+                    )
+                    .await?,
                 );
             }
             1 => drop(self.change(touch(file.target()), &needs_write).await?),
             2 => {
                 let directory = FileTarget::Inode(self.all.rooms[room]);
                 let principal = Principal::User("eve".into());
-                let request = ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL };
+                let request =
+                    ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL };
                 drop(self.change(request, &[Subject::Room(room).with(Manage)]).await?);
             }
             3 => {
                 let change = QuotaChange { bytes: LimitChange::Keep, files: LimitChange::Keep };
-                drop(self.change(SetQuota { target: name.into(), change }, &[area.with(Manage)]).await?);
+                drop(
+                    self.change(SetQuota { target: name.into(), change }, &[area.with(Manage)])
+                        .await?,
+                );
             }
             4 => {
-                let request = ExchangeNames { paths: [name.clone(), name].map(FilePath::from), expected: None };
-                drop(self.change(request, &[Read, Write, Manage].map(|right| area.with(right))).await?);
+                let request = ExchangeNames {
+                    paths: [name.clone(), name].map(FilePath::from),
+                    expected: None,
+                };
+                drop(
+                    self.change(request, &[Read, Write, Manage].map(|right| area.with(right)))
+                        .await?,
+                );
             }
             5 => {
-                let prefix = (&name.join(SecretName::File(file.number).component().as_bytes())?).into();
-                drop(self.change(Purge { prefix, whole_name: true }, &[Subject::Slot(slot).with(Manage)]).await?);
+                let prefix =
+                    (&name.join(SecretName::File(file.number).component().as_bytes())?).into();
+                drop(
+                    self.change(
+                        Purge { prefix, whole_name: true },
+                        &[Subject::Slot(slot).with(Manage)],
+                    )
+                    .await?,
+                );
             }
             6 => self.lock(file.info.inode, LockMode::Shared, file.subject().with(Read)).await?,
-            _ => self.lock(file.info.inode, LockMode::Exclusive, file.subject().with(Write)).await?,
+            _ => {
+                self.lock(file.info.inode, LockMode::Exclusive, file.subject().with(Write)).await?
+            }
         }
         Ok(())
     }
 
     /// Tries to lock a file in a new session, and then ends the session.
     async fn lock(self, inode: InodeId, mode: LockMode, need: Need) -> Result<(), Failure> {
-        let Ok(session) = self.change(OpenSession { label: self.name.to_owned() }, &[]).await? else { return Ok(()) };
+        let Ok(session) = self.change(OpenSession { label: self.name.to_owned() }, &[]).await?
+        else {
+            return Ok(());
+        };
 
-        let locks = Some(vec![Lock { kind: LockKind::Flock, mode, range: Lock::WHOLE_FILE, process: 1 }]);
+        let locks =
+            Some(vec![Lock { kind: LockKind::Flock, mode, range: Lock::WHOLE_FILE, process: 1 }]);
         if self.ask(&SetClaim { session, inode, number: 1, locks }, &[need]).await?.is_ok() {
             drop(self.ask(&ListClaims { session, after: None }, &[]).await?);
         }
@@ -197,8 +273,13 @@ impl Tenant<'_> {
 
     /// Opens a file, and checks the reply against the tenant's rights.
     async fn open(self, target: FileTarget, subject: Subject) -> Result<(), Failure> {
-        // Opening an id needs no right: without one, the cluster replies as if the id did not exist.
-        let needs = if matches!(target, FileTarget::Path(_)) { vec![subject.with_any()] } else { Vec::new() };
+        // Opening an id needs no right: without one, the cluster replies as if the id did not
+        // exist.
+        let needs = if matches!(target, FileTarget::Path(_)) {
+            vec![subject.with_any()]
+        } else {
+            Vec::new()
+        };
 
         let start = Instant::now();
         let Ok(opened) = self.ask(&OpenEntry { target }, &needs).await? else { return Ok(()) };
@@ -206,7 +287,12 @@ impl Tenant<'_> {
     }
 
     /// Checks that the tenant had some right if it got the entry, and `read` if it got tokens.
-    fn judge_opened(self, start: Instant, opened: &OpenedEntry, subject: Subject) -> Result<(), Failure> {
+    fn judge_opened(
+        self,
+        start: Instant,
+        opened: &OpenedEntry,
+        subject: Subject,
+    ) -> Result<(), Failure> {
         let is_admin_only = subject == Subject::Cluster;
         self.expect(NAMES_STAY_SECRET, !is_admin_only, format_args!("has found {opened:?}"))?;
 

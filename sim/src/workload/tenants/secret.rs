@@ -34,7 +34,8 @@ impl SecretName {
         let bytes = dfs_core::wire::encode(message);
         let pieces: Vec<&[u8]> = bytes.split(|byte| *byte == b'~').collect();
 
-        // A name spans three pieces: one that ends with its kind, its number, and whatever follows the closing `~`.
+        // A name spans three pieces: one that ends with its kind, its number, and whatever follows
+        // the closing `~`.
         let parse_name = |pieces: &[&[u8]]| {
             let number = str::from_utf8(pieces[1]).ok()?.parse().ok()?;
             match pieces[0].last_chunk()? {

@@ -3,8 +3,8 @@
 use super::model::{Need, Subject};
 use super::secret::SecretName;
 use super::{
-    BYTES_STAY_SECRET, CHANGES_NEED_RIGHTS, GRANTS_WORK, NAMES_STAY_SECRET, OWNER, REVOKED_USERS_STAY_OUT,
-    STOLEN_IDS_ARE_USELESS, Tenants,
+    BYTES_STAY_SECRET, CHANGES_NEED_RIGHTS, GRANTS_WORK, NAMES_STAY_SECRET, OWNER,
+    REVOKED_USERS_STAY_OUT, STOLEN_IDS_ARE_USELESS, Tenants,
 };
 use crate::check::verdict::{Failure, Verdict};
 use crate::cluster::{Rejection, User};
@@ -58,7 +58,11 @@ impl Tenant<'_> {
     /// Sends a request that requires exactly `needs`, and checks the answer.
     ///
     /// If `needs` is empty, the answer is still checked for leaked names.
-    pub async fn ask<R: Request<Reply: Debug> + Debug>(self, request: &R, needs: &[Need]) -> Judged<R::Reply> {
+    pub async fn ask<R: Request<Reply: Debug> + Debug>(
+        self,
+        request: &R,
+        needs: &[Need],
+    ) -> Judged<R::Reply> {
         let start = Instant::now();
         let answer = self.user.ask(request).await;
 
@@ -69,9 +73,15 @@ impl Tenant<'_> {
         };
         let shared = self.all.shared;
         let method = NAMESPACE.name(R::METHOD);
-        let cause = answer.as_ref().err().map(|rejection| format!(": {}", rejection.error)).unwrap_or_default();
+        let cause = answer
+            .as_ref()
+            .err()
+            .map(|rejection| format!(": {}", rejection.error))
+            .unwrap_or_default();
         shared.tally.operation("tenant", outcome);
-        shared.trace.record("tenant", format_args!("{} {method} {needs:?} {outcome}{cause}", self.name));
+        shared
+            .trace
+            .record("tenant", format_args!("{} {method} {needs:?} {outcome}{cause}", self.name));
 
         self.judge(request, start, needs, &answer).map_err(|failure| Failure {
             detail: format!("{}: {request:?} gave {answer:?}", failure.detail),
@@ -91,10 +101,18 @@ impl Tenant<'_> {
         }
     }
 
-    /// Sends a request with another user's id or secret. It must fail, whatever the tenant's rights.
-    pub async fn misuse<R: Request<Reply: Debug> + Debug>(self, request: &R) -> Result<(), Failure> {
+    /// Sends a request with another user's id or secret. It must fail, whatever the tenant's
+    /// rights.
+    pub async fn misuse<R: Request<Reply: Debug> + Debug>(
+        self,
+        request: &R,
+    ) -> Result<(), Failure> {
         let answer = self.ask(request, &[]).await?;
-        self.expect(STOLEN_IDS_ARE_USELESS, answer.is_err(), format_args!("has got {answer:?} for {request:?}"))
+        self.expect(
+            STOLEN_IDS_ARE_USELESS,
+            answer.is_err(),
+            format_args!("has got {answer:?} for {request:?}"),
+        )
     }
 
     /// Fails unless the tenant may have met all needs at some moment since `start`.
@@ -106,20 +124,37 @@ impl Tenant<'_> {
         };
 
         let model = self.all.model.borrow();
-        self.expect(REVOKED_USERS_STAY_OUT, !model.is_locked_out(self.name, start), "is locked out, and was served")?;
+        self.expect(
+            REVOKED_USERS_STAY_OUT,
+            !model.is_locked_out(self.name, start),
+            "is locked out, and was served",
+        )?;
 
         let unmet_need = model.unmet(self.name, start, needs);
         let policy = model.policy.current();
         for need in needs {
-            self.expect(guarantee(*need), unmet_need != Some(*need), format_args!("lacks {need:?} under {policy:?}"))?;
+            self.expect(
+                guarantee(*need),
+                unmet_need != Some(*need),
+                format_args!("lacks {need:?} under {policy:?}"),
+            )?;
         }
         Ok(())
     }
 
     /// Counts a check of a guarantee, and fails unless it holds.
-    pub fn expect(self, guarantee: &'static str, holds: bool, violation: impl Display) -> Result<(), Failure> {
+    pub fn expect(
+        self,
+        guarantee: &'static str,
+        holds: bool,
+        violation: impl Display,
+    ) -> Result<(), Failure> {
         self.all.shared.tally.checked(guarantee, 1);
-        if holds { Ok(()) } else { Err(Failure::correctness(guarantee, format!("{} {violation}", self.name))) }
+        if holds {
+            Ok(())
+        } else {
+            Err(Failure::correctness(guarantee, format!("{} {violation}", self.name)))
+        }
     }
 
     /// Checks that an answer agrees with the tenant's rights, and leaks no name.
@@ -137,15 +172,24 @@ impl Tenant<'_> {
                 SecretName::all_in(reply)
             }
             Err(Rejection { error: CallError::Refused(refusal), .. }) => {
-                let is_by_name = !needs.is_empty() && needs.iter().all(|need| matches!(need.0, Subject::Slot(_)));
+                let is_by_name = !needs.is_empty()
+                    && needs.iter().all(|need| matches!(need.0, Subject::Slot(_)));
                 match refusal {
-                    // These refusals reveal a directory's contents, so they need the same rights as a success.
-                    Refusal::NameExists | Refusal::QuotaExceeded(_) => self.require(start, needs)?,
+                    // These refusals reveal a directory's contents, so they need the same rights as
+                    // a success.
+                    Refusal::NameExists | Refusal::QuotaExceeded(_) => {
+                        self.require(start, needs)?
+                    }
                     Refusal::NotFound if is_by_name => self.require(start, needs)?,
-                    // Rooms are never removed, so `DirectoryGone` also means that access was denied.
+                    // Rooms are never removed, so `DirectoryGone` also means that access was
+                    // denied.
                     Refusal::AccessDenied { .. } | Refusal::DirectoryGone if !needs.is_empty() => {
                         let is_allowed = model.are_surely_met(self.name, start, needs);
-                        self.expect(GRANTS_WORK, !is_allowed, format_args!("has {needs:?}, and was refused"))?;
+                        self.expect(
+                            GRANTS_WORK,
+                            !is_allowed,
+                            format_args!("has {needs:?}, and was refused"),
+                        )?;
                     }
                     _ => {}
                 }
@@ -155,11 +199,18 @@ impl Tenant<'_> {
         };
 
         let shows_snapshots = answer.as_ref().is_ok_and(|reply| {
-            encode(reply).windows(SNAPSHOTS_DIRECTORY.len()).any(|part| part == SNAPSHOTS_DIRECTORY.as_bytes())
+            encode(reply)
+                .windows(SNAPSHOTS_DIRECTORY.len())
+                .any(|part| part == SNAPSHOTS_DIRECTORY.as_bytes())
         });
-        let snapshots = if shows_snapshots { self.all.shared.snapshot_times.lock().clone() } else { Vec::new() };
+        let snapshots = if shows_snapshots {
+            self.all.shared.snapshot_times.lock().clone()
+        } else {
+            Vec::new()
+        };
 
-        let leaked_name = model.leaked(self.name, start, &snapshots, &reply_names, &SecretName::all_in(request));
+        let leaked_name =
+            model.leaked(self.name, start, &snapshots, &reply_names, &SecretName::all_in(request));
         let policy = model.policy.current();
         self.expect(
             NAMES_STAY_SECRET,

@@ -14,9 +14,10 @@ use dfs_core::unit::ChunkSize;
 use dfs_core::wire::chunk::{ReadAnswer, ReadChunk};
 use dfs_core::wire::metadata::Right::{Manage, Read, Write};
 use dfs_core::wire::metadata::{
-    AbortUpload, Commit, CreateBlob, DeleteFiles, EndSession, Expect, FinishedUpload, FoundUpload, GroupPage,
-    ListClaims, ListDeleted, ListFiles, ListUploads, LocateUpload, OpenEntry, OpenSession, RenewSession, RequestKey,
-    ResumeSession, ResumeUpload, SetClaim, UploadTarget, UploadedBytes,
+    AbortUpload, Commit, CreateBlob, DeleteFiles, EndSession, Expect, FinishedUpload, FoundUpload,
+    GroupPage, ListClaims, ListDeleted, ListFiles, ListUploads, LocateUpload, OpenEntry,
+    OpenSession, RenewSession, RequestKey, ResumeSession, ResumeUpload, SetClaim, UploadTarget,
+    UploadedBytes,
 };
 use dfs_transport::peers::Destination;
 use std::time::Duration;
@@ -44,7 +45,8 @@ impl Tenant<'_> {
         let epoch = group.chunks[0].epoch;
 
         for (node, &token) in page.addresses.iter().zip(&page.tokens) {
-            let destination = Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
+            let destination =
+                Destination { address: node.address, role: Role::Storage, node: Some(node.node) };
             let read = ReadChunk { chunk, epoch, offset: 0, length: 1, token };
             if self.user.first_answer::<_, ReadAnswer>(&destination, &read).await.is_ok() {
                 return true;
@@ -67,25 +69,52 @@ impl Tenant<'_> {
         // Use an empty upload, which can be committed without writing any chunk.
         let size_hint = Some(0);
         let size = 0;
-        let create = CreateBlob { nonce, target, chunk_size, replication, size_hint, source_time: Some(source_time) };
+        let create = CreateBlob {
+            nonce,
+            target,
+            chunk_size,
+            replication,
+            size_hint,
+            source_time: Some(source_time),
+        };
         let Ok(reply) = owner.ask(&create, &needs_write).await? else { return Ok(()) };
         let blob = reply.blob;
         let target = create.target;
 
-        drop(self.ask(&ListUploads { prefix: NameBytes::default(), after: None, limit: PAGE }, &[]).await?);
+        drop(
+            self.ask(&ListUploads { prefix: NameBytes::default(), after: None, limit: PAGE }, &[])
+                .await?,
+        );
         self.misuse(&LocateUpload { blob, nonce, first: GroupIndex(0), limit: 1 }).await?;
 
         let own_nonce = UploadNonce(random.number().into());
-        let resume =
-            ResumeUpload { nonce: own_nonce, target, size, source_time, compared: true, chunk_size, replication };
+        let resume = ResumeUpload {
+            nonce: own_nonce,
+            target,
+            size,
+            source_time,
+            compared: true,
+            chunk_size,
+            replication,
+        };
         let answer = self.ask(&resume, &needs_write).await?;
         let is_hidden = matches!(answer, Ok(FoundUpload::Nothing) | Err(_));
-        self.expect(STOLEN_IDS_ARE_USELESS, is_hidden, format_args!("has got {answer:?} for {resume:?}"))?;
+        self.expect(
+            STOLEN_IDS_ARE_USELESS,
+            is_hidden,
+            format_args!("has got {answer:?} for {resume:?}"),
+        )?;
 
         if let Ok(key) = self.user.new_key().await {
-            let upload = Some(UploadedBytes::Open(FinishedUpload { blob, nonce, size, reports: Vec::new() }));
+            let upload = Some(UploadedBytes::Open(FinishedUpload {
+                blob,
+                nonce,
+                size,
+                reports: Vec::new(),
+            }));
             let (_, target) = self.new_file(random.index(ROOMS));
-            self.misuse(&key.of(Commit { upload, ..Commit::whole(target, Expect::Absent, size) })).await?;
+            self.misuse(&key.of(Commit { upload, ..Commit::whole(target, Expect::Absent, size) }))
+                .await?;
         }
 
         let abort = AbortUpload { blob, nonce: Some(nonce) };
@@ -98,8 +127,11 @@ impl Tenant<'_> {
     async fn steal_session(self, owner: Tenant<'_>, random: &mut Random) -> Verdict {
         let Some(file) = self.any_file(random) else { return Ok(()) };
         let start = Instant::now();
-        let Ok(session) = owner.change(OpenSession { label: OWNER.to_owned() }, &[]).await? else { return Ok(()) };
-        let claim = SetClaim { session, inode: file.info.inode, number: 1, locks: Some(Vec::new()) };
+        let Ok(session) = owner.change(OpenSession { label: OWNER.to_owned() }, &[]).await? else {
+            return Ok(());
+        };
+        let claim =
+            SetClaim { session, inode: file.info.inode, number: 1, locks: Some(Vec::new()) };
         drop(owner.ask(&claim, &[]).await?);
 
         drop(self.ask(&ListClaims { session, after: None }, &[]).await?);
@@ -107,13 +139,21 @@ impl Tenant<'_> {
         self.misuse(&ResumeSession { session }).await?;
         self.misuse(&SetClaim { number: 2, locks: None, ..claim }).await?;
         if let Ok(key) = self.user.new_key().await {
-            self.misuse(&RequestKey { session: Some(session), ..key }.of(DeleteFiles { files: Vec::new() })).await?;
+            self.misuse(
+                &RequestKey { session: Some(session), ..key }.of(DeleteFiles { files: Vec::new() }),
+            )
+            .await?;
         }
 
-        // Any user may end an expired session, so a success is a violation only before the session can have expired.
-        let ended_live_session =
-            self.ask(&EndSession { session }, &[]).await?.is_ok() && start.elapsed() < SESSION_LIFETIME_MIN;
-        self.expect(STOLEN_IDS_ARE_USELESS, !ended_live_session, format_args!("has ended session {session}"))?;
+        // Any user may end an expired session, so a success is a violation only before the session
+        // can have expired.
+        let ended_live_session = self.ask(&EndSession { session }, &[]).await?.is_ok()
+            && start.elapsed() < SESSION_LIFETIME_MIN;
+        self.expect(
+            STOLEN_IDS_ARE_USELESS,
+            !ended_live_session,
+            format_args!("has ended session {session}"),
+        )?;
 
         drop(owner.ask(&EndSession { session }, &[]).await?);
         Ok(())
@@ -136,10 +176,16 @@ impl Tenant<'_> {
     async fn steal_tokens(self, owner: Tenant<'_>, random: &mut Random) -> Verdict {
         let Some(file) = self.any_file(random) else { return Ok(()) };
         let request = OpenEntry { target: file.target() };
-        let Ok(opened) = owner.ask(&request, &[file.subject().with(Read)]).await? else { return Ok(()) };
+        let Ok(opened) = owner.ask(&request, &[file.subject().with(Read)]).await? else {
+            return Ok(());
+        };
 
         let has_read = self.reads_chunk(&opened.locations).await;
-        Ok(self.expect(STOLEN_IDS_ARE_USELESS, !has_read, format_args!("has read {file:?} with tokens of {OWNER}"))?)
+        Ok(self.expect(
+            STOLEN_IDS_ARE_USELESS,
+            !has_read,
+            format_args!("has read {file:?} with tokens of {OWNER}"),
+        )?)
     }
 
     /// Continues the owner's listings from their second page.
@@ -147,9 +193,16 @@ impl Tenant<'_> {
         let prefix = SecretName::of_slot(random.index(ROOMS)).prefix();
         let limit = 2;
 
-        let list_deleted = ListDeleted { prefix: prefix.clone(), whole_name: false, after: None, limit };
+        let list_deleted =
+            ListDeleted { prefix: prefix.clone(), whole_name: false, after: None, limit };
         if let Ok(page) = owner.ask(&list_deleted, &[]).await? {
-            drop(self.ask(&ListDeleted { prefix: NameBytes::default(), after: page.next, ..list_deleted }, &[]).await?);
+            drop(
+                self.ask(
+                    &ListDeleted { prefix: NameBytes::default(), after: page.next, ..list_deleted },
+                    &[],
+                )
+                .await?,
+            );
         }
 
         if let Ok(page) = owner.ask(&ListFiles { prefix, after: None, limit }, &[]).await? {

@@ -1,6 +1,7 @@
 //! Copies of a simulated disk.
 //!
-//! Copying uses no random numbers and does not change the original. The copy and the original share each page until one of them writes it.
+//! Copying uses no random numbers and does not change the original. The copy and the original share
+//! each page until one of them writes it.
 
 use super::SimDisk;
 use crate::world::random::Seed;

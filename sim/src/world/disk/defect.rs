@@ -1,7 +1,7 @@
 //! Injected defects: pages that the disk cannot read any more.
 //!
-//! A defective sector affects a whole page, because operating systems read pages. The page stays unreadable, even after a
-//! crash, until it is written again or its space is freed.
+//! A defective sector affects a whole page, because operating systems read pages. The page stays
+//! unreadable, even after a crash, until it is written again or its space is freed.
 
 use super::SimDisk;
 use super::file_content::FileContent;
@@ -22,7 +22,8 @@ impl SimDisk {
 
     /// Makes a random synced page unreadable, near the end of the files under `prefix`.
     ///
-    /// Returns the file's path and the page's offset. Does nothing if these files already have an unreadable page, or have no synced data.
+    /// Returns the file's path and the page's offset. Does nothing if these files already have an
+    /// unreadable page, or have no synced data.
     pub fn break_random_page(&self, prefix: &str, random: &mut Random) -> Option<(String, u64)> {
         let state = self.state();
         let mut pages = Vec::new();
@@ -31,7 +32,8 @@ impl SimDisk {
             if !content.unreadable.is_empty() {
                 return None;
             }
-            let data_pages = content.settled_pages().into_iter().filter(|number| !content.is_zero(*number));
+            let data_pages =
+                content.settled_pages().into_iter().filter(|number| !content.is_zero(*number));
             pages.extend(data_pages.map(|number| (path, number)));
         }
 

@@ -1,7 +1,7 @@
 //! A read-only view of a disk's durable data, which would survive any power cut.
 //!
-//! The view does not copy the disk, because the inspector reads often and a copy would take as much memory as the disk
-//! holds. Flipped bits are not shown.
+//! The view does not copy the disk, because the inspector reads often and a copy would take as much
+//! memory as the disk holds. Flipped bits are not shown.
 
 use super::SimDisk;
 use super::file_content::FileContent;
@@ -216,7 +216,8 @@ mod tests {
                 let after = durable(&disk, "file");
                 let (changes, position) = view.changes_since(position);
                 let differs = |offset: &usize| before[*offset] != after[*offset];
-                let is_reported = |offset: usize| changes.iter().any(|bytes| bytes.contains(&(offset as u64)));
+                let is_reported =
+                    |offset: usize| changes.iter().any(|bytes| bytes.contains(&(offset as u64)));
                 assert!((0..before.len()).filter(differs).all(is_reported));
                 assert!(view.is_same_file(&disk.durable().file("file").unwrap()));
                 assert_eq!(view.changes_since(position).0, []);
@@ -229,7 +230,10 @@ mod tests {
         let view = disk.durable().file("file").unwrap();
 
         disk.restore(&disk.durable_copy());
-        assert!(!view.is_same_file(&disk.durable().file("file").unwrap()), "another file is in its place");
+        assert!(
+            !view.is_same_file(&disk.durable().file("file").unwrap()),
+            "another file is in its place"
+        );
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! Injected faults of disk operations.
 //!
-//! Reads can fail or return too few bytes. An fsync can fail, be slow, hang, or be interrupted by a crash.
+//! Reads can fail or return too few bytes. An fsync can fail, be slow, hang, or be interrupted by a
+//! crash.
 //!
-//! After a failed fsync, the unsynced pages count as synced, as on Linux. Reads still return their data, but a page
-//! only becomes durable if it is written again.
+//! After a failed fsync, the unsynced pages count as synced, as on Linux. Reads still return their
+//! data, but a page only becomes durable if it is written again.
 
 use super::SimDisk;
 use crate::world::random::{Random, Seed};
@@ -25,7 +26,8 @@ pub(super) struct FaultInjector {
     hangs: bool,
     /// True if an fsync has started to hang, and its job has not been blocked yet.
     has_hung: bool,
-    /// If set, the next fsync stops the disk and signals this channel. Dropping the receiver cancels the stop.
+    /// If set, the next fsync stops the disk and signals this channel. Dropping the receiver
+    /// cancels the stop.
     stop_signal: Option<oneshot::Sender<()>>,
     /// Number of upcoming fsyncs that fail.
     failing_syncs: u32,
@@ -110,7 +112,8 @@ impl SimDisk {
     ///
     /// The data stays unsynced, and all open handles fail. The caller must crash the machine next.
     ///
-    /// This is the only way to crash between a write and an fsync of the same job, because a blocking job runs atomically.
+    /// This is the only way to crash between a write and an fsync of the same job, because a
+    /// blocking job runs atomically.
     pub async fn stop_in_next_sync(&self) {
         let (sender, receiver) = oneshot::channel();
         self.state().faults.stop_signal = Some(sender);
@@ -130,8 +133,8 @@ impl SimDisk {
     /// Makes reads return too few bytes with a probability of `ppm` parts per million.
     ///
     /// This affects individual read system calls.
-    /// [`DiskFile::read_at`](dfs_engine::disk::DiskFile::read_at) repeats them until it has all bytes, with the
-    /// same code as in production.
+    /// [`DiskFile::read_at`](dfs_engine::disk::DiskFile::read_at) repeats them until it has all
+    /// bytes, with the same code as in production.
     pub fn set_short_reads(&self, ppm: u32) {
         self.state().faults.short_reads_ppm = ppm;
     }
@@ -174,8 +177,12 @@ mod tests {
             disk.fail_reads(100_000);
             let read = || file.read_at(0, &mut [0; 5]).map_err(|error| error.raw_os_error());
             let outcomes: Vec<_> = (0..1000).map(|_| read()).collect();
-            let failures = outcomes.iter().filter(|outcome| **outcome == Err(Some(libc::EIO))).count() as u64;
-            assert!((60..140).contains(&failures) && outcomes.iter().all(|read| *read == Ok(5) || read.is_err()));
+            let failures =
+                outcomes.iter().filter(|outcome| **outcome == Err(Some(libc::EIO))).count() as u64;
+            assert!(
+                (60..140).contains(&failures)
+                    && outcomes.iter().all(|read| *read == Ok(5) || read.is_err())
+            );
             outcomes
         };
 
@@ -198,8 +205,10 @@ mod tests {
             disk.crash(Crash::Power, &mut Seed::new(seed).random());
 
             let bytes = content(&disk.mount(), "file").unwrap();
-            lost_pages += bytes.chunks(4096).filter(|page| page.iter().all(|byte| *byte == 1)).count();
-            torn_pages += bytes.chunks(4096).filter(|page| page.contains(&1) && page.contains(&2)).count();
+            lost_pages +=
+                bytes.chunks(4096).filter(|page| page.iter().all(|byte| *byte == 1)).count();
+            torn_pages +=
+                bytes.chunks(4096).filter(|page| page.contains(&1) && page.contains(&2)).count();
         }
 
         assert!(
@@ -233,7 +242,9 @@ mod tests {
             let file = mount.open("file", true).unwrap();
             write(&file, 0, &[1; 100]);
 
-            let read = |count: usize| (0..count).map(|_| file.read_at(0, &mut [0; 9]).is_ok()).collect::<Vec<_>>();
+            let read = |count: usize| {
+                (0..count).map(|_| file.read_at(0, &mut [0; 9]).is_ok()).collect::<Vec<_>>()
+            };
             read(quiet_reads);
             drop(disk.live_copy());
             disk.fail_reads(500_000);

@@ -42,7 +42,8 @@ impl DiskFile for SimFile {
         })
     }
 
-    /// Treats half of all offsets as cached, to exercise both the cached and the blocking read path.
+    /// Treats half of all offsets as cached, to exercise both the cached and the blocking read
+    /// path.
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
         let length = buffer.len() as u64;
         let is_cached = offset.count_ones() % 2 == 1;

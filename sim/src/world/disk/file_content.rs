@@ -18,7 +18,8 @@ enum PowerCutMode {
 
 /// The content of a file.
 ///
-/// Missing pages contain zeroes. `written` and `synced` share a page from a sync until the next write to that page.
+/// Missing pages contain zeroes. `written` and `synced` share a page from a sync until the next
+/// write to that page.
 #[derive(Clone, Default)]
 pub(super) struct FileContent {
     pub(super) written: PageMap,
@@ -28,9 +29,11 @@ pub(super) struct FileContent {
     length: u64,
     synced_length: u64,
     length_is_dirty: bool,
-    /// Allocated page ranges, as a map from start to exclusive end. Ranges neither overlap nor touch.
+    /// Allocated page ranges, as a map from start to exclusive end. Ranges neither overlap nor
+    /// touch.
     allocated: BTreeMap<u64, u64>,
-    /// Numbers of the pages whose durable content has changed, the oldest change first. Flipped bits do not count.
+    /// Numbers of the pages whose durable content has changed, the oldest change first. Flipped
+    /// bits do not count.
     pub(super) journal: Vec<u64>,
     /// Numbers of the pages that the disk cannot read until they are written again.
     pub(super) unreadable: BTreeSet<u64>,
@@ -86,7 +89,8 @@ impl FileContent {
     pub fn set_length(&mut self, length: u64) {
         if length < self.length {
             let end_page = length.div_ceil(PAGE_BYTES);
-            let truncated_pages: Vec<u64> = self.written.range(end_page..u64::MAX).map(|(number, _)| number).collect();
+            let truncated_pages: Vec<u64> =
+                self.written.range(end_page..u64::MAX).map(|(number, _)| number).collect();
             for number in truncated_pages {
                 self.written.remove(number);
                 self.dirty.insert(number);
@@ -146,7 +150,8 @@ impl FileContent {
 
     /// Applies a power cut, which keeps, loses or tears unsynced pages and may lose the length.
     pub fn lose_power(&mut self, random: &mut Random) {
-        // In half of all power cuts, either lose all pages or keep all. Independent choices would hardly ever produce these cases.
+        // In half of all power cuts, either lose all pages or keep all. Independent choices would
+        // hardly ever produce these cases.
         let mode = match random.within(0..=3) {
             0 => PowerCutMode::LoseAll,
             1 => PowerCutMode::KeepAll,
@@ -161,8 +166,8 @@ impl FileContent {
         for number in std::mem::take(&mut self.dirty) {
             self.journal.push(number);
             if mode == PowerCutMode::Mixed && random.chance(250_000) {
-                let torn_page =
-                    page_or_zeroes(&self.synced, number).torn(page_or_zeroes(&self.written, number), random);
+                let torn_page = page_or_zeroes(&self.synced, number)
+                    .torn(page_or_zeroes(&self.written, number), random);
                 self.synced.insert(number, Arc::new(torn_page));
             } else if keep(random) {
                 self.sync_page(number);
@@ -219,9 +224,11 @@ impl FileContent {
     /// Returns how many pages of a range of bytes are not allocated yet.
     pub fn missing_pages(&self, offset: u64, length: u64) -> u64 {
         let (first, end) = page_range(offset, length);
-        let overlapping_ranges = self.allocated.range(..end).rev().take_while(|(_, other_end)| **other_end > first);
-        let allocated_pages: u64 =
-            overlapping_ranges.map(|(start, other_end)| (*other_end).min(end) - (*start).max(first)).sum();
+        let overlapping_ranges =
+            self.allocated.range(..end).rev().take_while(|(_, other_end)| **other_end > first);
+        let allocated_pages: u64 = overlapping_ranges
+            .map(|(start, other_end)| (*other_end).min(end) - (*start).max(first))
+            .sum();
         (end - first).saturating_sub(allocated_pages)
     }
 
@@ -233,8 +240,10 @@ impl FileContent {
         }
 
         // Merge the new range with all ranges that overlap or touch it.
-        let neighbours = self.allocated.range(..=end).rev().take_while(|(_, other_end)| **other_end >= first);
-        let neighbours: Vec<(u64, u64)> = neighbours.map(|(start, other_end)| (*start, *other_end)).collect();
+        let neighbours =
+            self.allocated.range(..=end).rev().take_while(|(_, other_end)| **other_end >= first);
+        let neighbours: Vec<(u64, u64)> =
+            neighbours.map(|(start, other_end)| (*start, *other_end)).collect();
         for (start, other_end) in neighbours {
             self.allocated.remove(&start);
             first = first.min(start);
@@ -243,13 +252,19 @@ impl FileContent {
         self.allocated.insert(first, end);
     }
 
-    /// Fills a range of bytes with zeroes and frees its space. The range must consist of whole pages.
+    /// Fills a range of bytes with zeroes and frees its space. The range must consist of whole
+    /// pages.
     pub fn deallocate(&mut self, offset: u64, length: u64) {
         let (first, end) = page_range(offset, length);
 
-        // Include the synced pages: if an fsync failed after an earlier deallocation, they are still on the disk.
-        let pages: Vec<u64> =
-            self.written.range(first..end).chain(self.synced.range(first..end)).map(|(number, _)| number).collect();
+        // Include the synced pages: if an fsync failed after an earlier deallocation, they are
+        // still on the disk.
+        let pages: Vec<u64> = self
+            .written
+            .range(first..end)
+            .chain(self.synced.range(first..end))
+            .map(|(number, _)| number)
+            .collect();
         for number in pages {
             self.written.remove(number);
             self.dirty.insert(number);
@@ -257,8 +272,10 @@ impl FileContent {
         self.unreadable.retain(|number| !(first..end).contains(number));
 
         // Free everything from `first` on, and then restore the allocations from `end` on.
-        let later_ranges: Vec<(u64, u64)> = self.allocated.range(end..).map(|(first, end)| (*first, *end)).collect();
-        let last_range_end = self.allocated.range(..end).next_back().map(|(_, range_end)| *range_end);
+        let later_ranges: Vec<(u64, u64)> =
+            self.allocated.range(end..).map(|(first, end)| (*first, *end)).collect();
+        let last_range_end =
+            self.allocated.range(..end).next_back().map(|(_, range_end)| *range_end);
         self.free_from(first);
         self.allocated.extend(later_ranges);
         if let Some(range_end) = last_range_end
@@ -288,7 +305,8 @@ fn read_pages<'p>(
     buffer: &mut [u8],
     view: impl Fn(&'p FilePage) -> Cow<'p, [u8]>,
 ) -> usize {
-    let available_bytes = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX).min(buffer.len());
+    let available_bytes =
+        usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX).min(buffer.len());
 
     let mut bytes_read = 0;
     while bytes_read < available_bytes {
@@ -297,7 +315,8 @@ fn read_pages<'p>(
         let count = (PAGE_BYTES as usize - page_offset).min(available_bytes - bytes_read);
 
         let page = view(page_or_zeroes(pages, position / PAGE_BYTES));
-        buffer[bytes_read..bytes_read + count].copy_from_slice(&page[page_offset..page_offset + count]);
+        buffer[bytes_read..bytes_read + count]
+            .copy_from_slice(&page[page_offset..page_offset + count]);
         bytes_read += count;
     }
     bytes_read

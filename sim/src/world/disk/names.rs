@@ -53,7 +53,10 @@ impl Names {
         }
 
         if from != to {
-            self.change(vec![(from.to_owned(), None), (to.to_owned(), Some(DirectoryEntry::File(content)))]);
+            self.change(vec![
+                (from.to_owned(), None),
+                (to.to_owned(), Some(DirectoryEntry::File(content))),
+            ]);
         }
         Ok(())
     }
@@ -84,7 +87,8 @@ impl Names {
     /// Makes all name changes in a directory durable.
     pub fn sync(&mut self, directory: &str) -> io::Result<()> {
         require_directory(&self.present, directory)?;
-        let affects = |change: &mut NameChange| change.iter().any(|(path, _)| parent(path) == directory);
+        let affects =
+            |change: &mut NameChange| change.iter().any(|(path, _)| parent(path) == directory);
         for change in self.pending.extract_if(.., affects) {
             apply(&mut self.synced, change);
         }
@@ -119,18 +123,27 @@ impl Names {
 
     /// Returns a file whose name survives any power cut.
     pub fn durable_file(&self, path: &str) -> io::Result<Arc<Mutex<FileContent>>> {
-        if self.is_durable(path) { file_in(&self.synced, path) } else { Err(io::ErrorKind::NotFound.into()) }
+        if self.is_durable(path) {
+            file_in(&self.synced, path)
+        } else {
+            Err(io::ErrorKind::NotFound.into())
+        }
     }
 
     /// Lists the names in a directory that survive any power cut.
     pub fn durable_list(&self, path: &str) -> io::Result<Vec<String>> {
-        if self.is_durable(path) { list_in(&self.synced, path) } else { Err(io::ErrorKind::NotFound.into()) }
+        if self.is_durable(path) {
+            list_in(&self.synced, path)
+        } else {
+            Err(io::ErrorKind::NotFound.into())
+        }
     }
 
     /// True if the names of all directories above `path` are synced.
     fn is_durable(&self, path: &str) -> bool {
         let mut ancestors = path.match_indices('/').map(|(index, _)| &path[..index]);
-        ancestors.all(|directory| matches!(self.synced.get(directory), Some(DirectoryEntry::Directory)))
+        ancestors
+            .all(|directory| matches!(self.synced.get(directory), Some(DirectoryEntry::Directory)))
     }
 
     /// Returns the synced entries whose ancestors are all synced too.
@@ -184,7 +197,9 @@ fn require_directory(tree: &Tree, path: &str) -> io::Result<()> {
 fn copy_tree(tree: &Tree, copy: impl Fn(&FileContent) -> FileContent) -> Tree {
     let copy_entry = |entry: &DirectoryEntry| match entry {
         DirectoryEntry::Directory => DirectoryEntry::Directory,
-        DirectoryEntry::File(content) => DirectoryEntry::File(Arc::new(Mutex::new(copy(&content.lock())))),
+        DirectoryEntry::File(content) => {
+            DirectoryEntry::File(Arc::new(Mutex::new(copy(&content.lock()))))
+        }
     };
     tree.iter().map(|(path, entry)| (path.clone(), copy_entry(entry))).collect()
 }

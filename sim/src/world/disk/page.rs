@@ -11,7 +11,8 @@ pub(super) const PAGE_BYTES: u64 = 4096;
 const SECTOR_BYTES: usize = 512;
 
 /// A page that was never written. All its bytes are zero.
-pub(super) static ZEROES: FilePage = FilePage { bytes: [0; PAGE_BYTES as usize], flipped: BTreeSet::new() };
+pub(super) static ZEROES: FilePage =
+    FilePage { bytes: [0; PAGE_BYTES as usize], flipped: BTreeSet::new() };
 
 /// The bytes of a page, and the bits that have flipped since they were written.
 #[derive(Clone)]

@@ -1,7 +1,7 @@
 //! The pages of a file, by page number.
 //!
-//! Pages are grouped in blocks. Copies of the map share a block until one of the copies writes to it. The inspector
-//! copies disks often, so copying must be cheap.
+//! Pages are grouped in blocks. Copies of the map share a block until one of the copies writes to
+//! it. The inspector copies disks often, so copying must be cheap.
 
 use super::page::{FilePage, ZEROES};
 use std::collections::BTreeMap;
@@ -54,7 +54,10 @@ impl PageMap {
     }
 
     /// Returns the existing pages whose numbers are in `range`.
-    pub fn range(&self, range: Range<u64>) -> impl DoubleEndedIterator<Item = (u64, &Arc<FilePage>)> {
+    pub fn range(
+        &self,
+        range: Range<u64>,
+    ) -> impl DoubleEndedIterator<Item = (u64, &Arc<FilePage>)> {
         let first_block = range.start / BLOCK_PAGES;
         let end_block = range.end.div_ceil(BLOCK_PAGES).max(first_block);
 
@@ -62,7 +65,9 @@ impl PageMap {
             .range(first_block..end_block)
             .flat_map(|(block, pages)| {
                 let slots = pages.iter().enumerate();
-                slots.filter_map(move |(index, page)| Some((block * BLOCK_PAGES + index as u64, page.as_ref()?)))
+                slots.filter_map(move |(index, page)| {
+                    Some((block * BLOCK_PAGES + index as u64, page.as_ref()?))
+                })
             })
             .filter(move |(number, _)| range.contains(number))
     }
@@ -74,7 +79,8 @@ impl PageMap {
 
     /// Returns a page's slot for writing. Creates its block, or copies the block if it is shared.
     fn slot(&mut self, number: u64) -> &mut Option<Arc<FilePage>> {
-        let block = self.0.entry(number / BLOCK_PAGES).or_insert_with(|| Arc::new([const { None }; _]));
+        let block =
+            self.0.entry(number / BLOCK_PAGES).or_insert_with(|| Arc::new([const { None }; _]));
         &mut Arc::make_mut(block)[(number % BLOCK_PAGES) as usize]
     }
 }
@@ -96,7 +102,10 @@ mod tests {
         assert!(map.get_mut(128).is_none() && map.get(128).is_none());
 
         let numbers = |map: &PageMap| map.iter().map(|(number, _)| number).collect::<Vec<_>>();
-        assert_eq!((numbers(&map), numbers(&copy)), (vec![0, 5, 127, 1000], vec![0, 5, 127, 128, 1000]));
+        assert_eq!(
+            (numbers(&map), numbers(&copy)),
+            (vec![0, 5, 127, 1000], vec![0, 5, 127, 128, 1000])
+        );
         assert_eq!(map.range(5..1000).map(|(number, _)| number).collect::<Vec<_>>(), [5, 127]);
         assert_eq!((map.last(), PageMap::default().last()), (Some(1000), None));
 

@@ -28,18 +28,26 @@ impl SimDisk {
         content.lock().flip_bit(offset, bit % 8)
     }
 
-    /// Flips up to `count` random bits in the files whose paths start with `prefix`, and returns them.
+    /// Flips up to `count` random bits in the files whose paths start with `prefix`, and returns
+    /// them.
     ///
-    /// Only affects pages that are synced and have not changed since then. Pages of zeroes are left out, because they
-    /// hold no data.
-    pub fn flip_random_bits(&self, prefix: &str, random: &mut Random, count: u32) -> Vec<FlippedBit> {
+    /// Only affects pages that are synced and have not changed since then. Pages of zeroes are left
+    /// out, because they hold no data.
+    pub fn flip_random_bits(
+        &self,
+        prefix: &str,
+        random: &mut Random,
+        count: u32,
+    ) -> Vec<FlippedBit> {
         let state = self.state();
-        let files: Vec<_> = state.names.files().filter(|(path, _)| path.starts_with(prefix)).collect();
+        let files: Vec<_> =
+            state.names.files().filter(|(path, _)| path.starts_with(prefix)).collect();
 
         // Collect the candidates, as pairs of file index and page number.
         let mut pages: Vec<(usize, u64)> = Vec::new();
         for (file_index, (_, file)) in files.iter().enumerate() {
-            pages.extend(file.lock().settled_pages().into_iter().map(|number| (file_index, number)));
+            pages
+                .extend(file.lock().settled_pages().into_iter().map(|number| (file_index, number)));
         }
 
         let mut flips = Vec::new();
@@ -57,7 +65,8 @@ impl SimDisk {
             let offset = number * PAGE_BYTES + random.within(0..=page_length - 1);
             let bit = random.within(0..=7) as u8;
             if file.flipped_bits().contains(&(offset, bit)) {
-                // Do not flip the bit again, which would restore it. Drop the page, so that the loop ends even if all bits are flipped.
+                // Do not flip the bit again, which would restore it. Drop the page, so that the
+                // loop ends even if all bits are flipped.
                 pages.swap_remove(candidate);
             } else if file.flip_bit(offset, bit).is_ok() {
                 flips.push(FlippedBit { path: path.to_owned(), offset, bit });
@@ -79,7 +88,8 @@ impl FileContent {
         let was_settled = self.is_settled(number);
         self.written.get_or_insert(number).flip(page_offset, bit);
 
-        // A settled page must remain shared between both versions, because `is_settled` compares pointers.
+        // A settled page must remain shared between both versions, because `is_settled` compares
+        // pointers.
         match self.written.get(number) {
             Some(page) if was_settled => self.synced.insert(number, page.clone()),
             _ => self.synced.get_or_insert(number).flip(page_offset, bit),
@@ -101,7 +111,11 @@ impl FileContent {
     /// Returns the pages that are synced, have not changed since then, and survive a power cut.
     pub(super) fn settled_pages(&self) -> Vec<u64> {
         let end = self.settled_length().div_ceil(PAGE_BYTES);
-        self.written.range(0..end).map(|(number, _)| number).filter(|number| self.is_settled(*number)).collect()
+        self.written
+            .range(0..end)
+            .map(|(number, _)| number)
+            .filter(|number| self.is_settled(*number))
+            .collect()
     }
 
     /// Returns true if a page has not changed since its last sync.
@@ -124,20 +138,26 @@ mod tests {
     use super::*;
     use crate::world::random::Seed;
 
-    /// Returns all flipped bits that a read can return now or after a power cut, sorted by position.
+    /// Returns all flipped bits that a read can return now or after a power cut, sorted by
+    /// position.
     fn flipped(disk: &SimDisk) -> Vec<FlippedBit> {
         let state = disk.state();
         let mut flips = Vec::new();
         for (path, file) in state.names.files() {
             let bits = file.lock().flipped_bits().into_iter();
-            flips.extend(bits.map(|(offset, bit)| FlippedBit { path: path.to_owned(), offset, bit }));
+            flips.extend(bits.map(|(offset, bit)| FlippedBit {
+                path: path.to_owned(),
+                offset,
+                bit,
+            }));
         }
         flips
     }
 
     /// Creates four files, each with a page of ones, a page of zeroes and a partial page of ones.
     ///
-    /// `segments/1` and `other/1` are synced, `segments/2` is not, and `segments/3` has changed since its last sync.
+    /// `segments/1` and `other/1` are synced, `segments/2` is not, and `segments/3` has changed
+    /// since its last sync.
     fn prepared_disk() -> (SimDisk, Arc<dyn Disk>) {
         let (disk, mount) = disk();
         for directory in ["segments", "other"] {
@@ -176,17 +196,24 @@ mod tests {
             expected[*offset as usize] ^= 1 << bit;
         }
         assert_eq!(content(&mount, "segments/1").unwrap(), expected);
-        assert!(flips.iter().all(|flip| flip.offset < 4096 || flip.offset >= 8192), "zeroes are spared");
+        assert!(
+            flips.iter().all(|flip| flip.offset < 4096 || flip.offset >= 8192),
+            "zeroes are spared"
+        );
         assert!(flips.iter().any(|flip| flip.offset >= 8192));
 
         flips.sort();
         assert_eq!(flipped(&disk), flips);
 
         disk.crash(Crash::Power, &mut Seed::new(1).random());
-        assert_eq!((content(&disk.mount(), "segments/1").unwrap(), flipped(&disk)), (expected, flips));
+        assert_eq!(
+            (content(&disk.mount(), "segments/1").unwrap(), flipped(&disk)),
+            (expected, flips)
+        );
 
         assert!(disk.flip_random_bits("nowhere", &mut Seed::new(1).random(), 1).is_empty());
-        let flips_for_seed = |seed| prepared_disk().0.flip_random_bits("", &mut Seed::new(seed).random(), 20);
+        let flips_for_seed =
+            |seed| prepared_disk().0.flip_random_bits("", &mut Seed::new(seed).random(), 20);
         assert_eq!(flips_for_seed(7), flips_for_seed(7));
     }
 
@@ -203,7 +230,8 @@ mod tests {
         assert_eq!(flipped(&disk).len(), 3, "a power cut may still bring it back");
 
         file.sync_data().unwrap();
-        let offsets = |disk: &SimDisk| flipped(disk).iter().map(|flip| flip.offset).collect::<Vec<_>>();
+        let offsets =
+            |disk: &SimDisk| flipped(disk).iter().map(|flip| flip.offset).collect::<Vec<_>>();
         assert_eq!(offsets(&disk), [7, 8193]);
 
         file.set_length(8193).unwrap();

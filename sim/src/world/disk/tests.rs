@@ -24,7 +24,11 @@ pub(super) fn content(disk: &Arc<dyn Disk>, path: &str) -> Option<Vec<u8>> {
 
 /// Returns the paths and lengths of all files on a disk.
 pub(super) fn files(disk: &SimDisk) -> Vec<(String, u64)> {
-    disk.state().names.files().map(|(path, content)| (path.to_owned(), content.lock().length())).collect()
+    disk.state()
+        .names
+        .files()
+        .map(|(path, content)| (path.to_owned(), content.lock().length()))
+        .collect()
 }
 
 /// Runs `prepare` and a power cut with many seeds. Returns each resulting content of `file`.
@@ -66,15 +70,17 @@ fn unsynced_data_may_be_lost_kept_or_torn() {
     assert!(contents.contains(&Some(old)) && contents.contains(&Some(new)));
     let is_first_page_whole = |bytes: &Vec<u8>| bytes[..4096].iter().all(|byte| *byte == bytes[0]);
     assert!(
-        contents.iter().flatten().any(|bytes| is_first_page_whole(bytes) && bytes[0] != bytes[8191]),
+        contents
+            .iter()
+            .flatten()
+            .any(|bytes| is_first_page_whole(bytes) && bytes[0] != bytes[8191]),
         "one page of two"
     );
     assert!(contents.iter().flatten().any(|bytes| !is_first_page_whole(bytes)), "a torn page");
     assert!(
-        contents
-            .iter()
-            .flatten()
-            .all(|bytes| bytes.chunks(512).all(|sector| sector.iter().all(|byte| *byte == sector[0])))
+        contents.iter().flatten().all(|bytes| bytes
+            .chunks(512)
+            .all(|sector| sector.iter().all(|byte| *byte == sector[0])))
     );
 }
 
@@ -178,7 +184,11 @@ fn pages_of_a_failed_fsync_become_durable_only_if_written_again() {
     assert_eq!(content(&mount, "file").unwrap(), cached_bytes, "the page cache has it");
 
     disk.crash(Crash::Process, &mut Seed::new(1).random());
-    assert_eq!(content(&disk.mount(), "file").unwrap(), cached_bytes, "the page cache outlives the process");
+    assert_eq!(
+        content(&disk.mount(), "file").unwrap(),
+        cached_bytes,
+        "the page cache outlives the process"
+    );
 
     disk.mount().open("file", false).unwrap().sync_data().unwrap();
     for seed in 0..20 {

@@ -38,7 +38,11 @@ pub(super) struct VersionedTable {
 impl VersionedTable {
     /// Returns the table, or an error if the store has failed.
     pub fn alive(&mut self) -> Result<&mut VersionedTable, KeyValueError> {
-        if self.failed { Err(io::Error::other("the simulated store has failed").into()) } else { Ok(self) }
+        if self.failed {
+            Err(io::Error::other("the simulated store has failed").into())
+        } else {
+            Ok(self)
+        }
     }
 
     pub fn fail(&mut self) {
@@ -107,10 +111,12 @@ impl VersionedTable {
 
     /// Drops the old versions of a row that no open snapshot can read.
     fn prune(&mut self, key: &Key) {
-        let oldest_readable = self.snapshots.first_key_value().map_or(self.version, |(version, _)| *version);
+        let oldest_readable =
+            self.snapshots.first_key_value().map_or(self.version, |(version, _)| *version);
         let Some(row) = self.rows.get_mut(key) else { return };
 
-        let first_needed = row.iter().rposition(|version| version.since <= oldest_readable).unwrap_or(0);
+        let first_needed =
+            row.iter().rposition(|version| version.since <= oldest_readable).unwrap_or(0);
         row.drain(..first_needed);
 
         match row.as_slice() {
@@ -130,11 +136,22 @@ impl VersionedTable {
         visible(self.rows.get(key)?, version).map(|value| value.to_vec())
     }
 
-    pub fn scan(&self, version: Option<u64>, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Pairs {
+    pub fn scan(
+        &self,
+        version: Option<u64>,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Pairs {
         self.visible_rows(version, start, end).take(limit).collect()
     }
 
-    pub fn last(&self, version: Option<u64>, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Option<(Vec<u8>, Vec<u8>)> {
+    pub fn last(
+        &self,
+        version: Option<u64>,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+    ) -> Option<(Vec<u8>, Vec<u8>)> {
         self.visible_rows(version, start, end).next_back()
     }
 
@@ -145,11 +162,14 @@ impl VersionedTable {
         end: Bound<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = (Vec<u8>, Vec<u8>)> {
         // BTreeMap panics on a range that ends before it starts; here such a range is empty.
-        let range = if is_empty_range(start, end) { None } else { Some(self.rows.range::<[u8], _>((start, end))) };
-        range
-            .into_iter()
-            .flatten()
-            .filter_map(move |(key, row)| visible(row, version).map(|value| (key.to_vec(), value.to_vec())))
+        let range = if is_empty_range(start, end) {
+            None
+        } else {
+            Some(self.rows.range::<[u8], _>((start, end)))
+        };
+        range.into_iter().flatten().filter_map(move |(key, row)| {
+            visible(row, version).map(|value| (key.to_vec(), value.to_vec()))
+        })
     }
 
     /// Marks this table as failed, and returns the table that survives the crash.
@@ -171,12 +191,22 @@ impl VersionedTable {
     }
 
     fn of_rows(durable: BTreeMap<Key, Value>) -> VersionedTable {
-        let row = |(key, value): (&Key, &Value)| (key.clone(), vec![Version { since: 0, value: Some(value.clone()) }]);
-        VersionedTable { rows: durable.iter().map(row).collect(), durable, ..VersionedTable::default() }
+        let row = |(key, value): (&Key, &Value)| {
+            (key.clone(), vec![Version { since: 0, value: Some(value.clone()) }])
+        };
+        VersionedTable {
+            rows: durable.iter().map(row).collect(),
+            durable,
+            ..VersionedTable::default()
+        }
     }
 }
 
 /// Returns a row's value at the version `snapshot`, or its latest value if that is `None`.
 fn visible(row: &[Version], snapshot: Option<u64>) -> Option<&Value> {
-    row.iter().rev().find(|version| snapshot.is_none_or(|snapshot| version.since <= snapshot))?.value.as_ref()
+    row.iter()
+        .rev()
+        .find(|version| snapshot.is_none_or(|snapshot| version.since <= snapshot))?
+        .value
+        .as_ref()
 }

@@ -34,7 +34,8 @@ fn a_power_cut_keeps_synced_batches_and_a_prefix_of_the_rest() {
         put(store, "d", "", Durability::Buffered);
     });
 
-    let expected = ["a b", "a b c", "a b c d"].map(|keys| keys.split(' ').map(str::to_owned).collect());
+    let expected =
+        ["a b", "a b c", "a b c d"].map(|keys| keys.split(' ').map(str::to_owned).collect());
     assert_eq!(key_sets, BTreeSet::from(expected));
 }
 
@@ -94,7 +95,10 @@ fn a_snapshot_does_not_change_and_leaves_no_versions_behind() {
         (vec!["a".into(), "b".into()], b"1".to_vec())
     );
     assert_eq!(second_snapshot.get(b"a").unwrap().unwrap(), b"2");
-    assert_eq!(first_snapshot.last(Bound::Unbounded, Bound::Excluded(b"b")).unwrap().unwrap().0, b"a");
+    assert_eq!(
+        first_snapshot.last(Bound::Unbounded, Bound::Excluded(b"b")).unwrap().unwrap().0,
+        b"a"
+    );
 
     drop(first_snapshot);
     assert_eq!(second_snapshot.get(b"a").unwrap().unwrap(), b"2");

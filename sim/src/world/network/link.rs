@@ -1,8 +1,8 @@
 //! One direction of a network link: decides whether and when a packet arrives.
 //!
-//! Links deliver packets in order and have a limited bandwidth. A random delay for each packet would reorder far too
-//! many packets. Without a bandwidth limit, the congestion windows of senders would grow without bound. Reordering is a
-//! separate, rare fault.
+//! Links deliver packets in order and have a limited bandwidth. A random delay for each packet
+//! would reorder far too many packets. Without a bandwidth limit, the congestion windows of senders
+//! would grow without bound. Reordering is a separate, rare fault.
 
 use crate::world::random::Random;
 use std::time::Duration;
@@ -33,7 +33,8 @@ pub struct Link {
     pub duplicate_ppm: u32,
     /// How many packets are delayed so that later ones overtake them, in parts per million.
     pub reorder_ppm: u32,
-    /// If true, a firewall drops the fragments of large packets, because they do not look like QUIC.
+    /// If true, a firewall drops the fragments of large packets, because they do not look like
+    /// QUIC.
     pub passes_only_quic: bool,
 }
 
@@ -71,7 +72,8 @@ impl Link {
 
     /// Returns a link with a bandwidth of `kilobits` kbit/s and a round-trip time of 100 ms.
     ///
-    /// Its queue holds 1000 packets, like a Linux network device's. A full queue takes more than a second to drain.
+    /// Its queue holds 1000 packets, like a Linux network device's. A full queue takes more than a
+    /// second to drain.
     pub fn narrow(kilobits: u64) -> Link {
         Link {
             delay: Duration::from_millis(50),
@@ -115,7 +117,8 @@ pub(super) enum Fate {
 pub(super) struct Wire {
     /// Time at which all queued packets will have been sent.
     free_at: Duration,
-    /// Arrival time of the latest packet so far. Later packets must not arrive earlier, unless reordering is injected.
+    /// Arrival time of the latest packet so far. Later packets must not arrive earlier, unless
+    /// reordering is injected.
     last_arrival: Duration,
 }
 
@@ -127,14 +130,16 @@ impl Wire {
         }
 
         // Queue the packet behind the earlier ones.
-        let transmission_time = |bytes: usize| Duration::from_secs_f64(bytes as f64 / link.bandwidth.max(1) as f64);
+        let transmission_time =
+            |bytes: usize| Duration::from_secs_f64(bytes as f64 / link.bandwidth.max(1) as f64);
         let backlog = self.free_at.saturating_sub(now);
         if backlog > transmission_time(link.queue_bytes) {
             return Fate::QueueFull;
         }
         self.free_at = now + backlog + transmission_time(bytes + HEADER_BYTES);
 
-        // Draw all three faults up front, so that one outcome does not change how many random numbers are used.
+        // Draw all three faults up front, so that one outcome does not change how many random
+        // numbers are used.
         let is_lost = random.chance(link.loss_ppm);
         let is_duplicated = random.chance(link.duplicate_ppm);
         let is_reordered = random.chance(link.reorder_ppm);
@@ -199,9 +204,13 @@ mod tests {
         let link = Link { queue_bytes: usize::MAX / 2, ..Link::lossy() };
         let fates = arrivals(&link, 100_000, 100);
 
-        let count = |predicate: fn(&Fate) -> bool| fates.iter().filter(|fate| predicate(fate)).count();
+        let count =
+            |predicate: fn(&Fate) -> bool| fates.iter().filter(|fate| predicate(fate)).count();
         assert!((800..1200).contains(&count(|fate| *fate == Fate::Lost)));
-        assert!((150..250).contains(&count(|fate| matches!(fate, Fate::Arrives { again: Some(_), .. }))));
+        assert!(
+            (150..250)
+                .contains(&count(|fate| matches!(fate, Fate::Arrives { again: Some(_), .. })))
+        );
         assert!((60..140).contains(&count(|fate| matches!(fate, Fate::Overtaken { .. }))));
     }
 

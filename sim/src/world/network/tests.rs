@@ -24,9 +24,16 @@ fn bind(network: &SimNetwork, address: IpAddr) -> Arc<dyn AsyncUdpSocket> {
 }
 
 /// Sends `contents` as one packet, or as several packets of `segment_size` bytes.
-fn send(socket: &Arc<dyn AsyncUdpSocket>, to: IpAddr, contents: &[u8], segment_size: Option<usize>) {
+fn send(
+    socket: &Arc<dyn AsyncUdpSocket>,
+    to: IpAddr,
+    contents: &[u8],
+    segment_size: Option<usize>,
+) {
     let destination = SocketAddr::new(to, 9);
-    socket.try_send(&Transmit { destination, ecn: None, contents, segment_size, src_ip: None }).unwrap();
+    socket
+        .try_send(&Transmit { destination, ecn: None, contents, segment_size, src_ip: None })
+        .unwrap();
 }
 
 /// Receives packets until none has arrived for a second.
@@ -35,8 +42,9 @@ async fn receive_all(socket: &Arc<dyn AsyncUdpSocket>) -> Vec<Vec<u8>> {
     loop {
         let mut buffer = [0; 2048];
         let mut metas = [RecvMeta::default()];
-        let next_packet =
-            std::future::poll_fn(|cx| socket.poll_recv(cx, &mut [IoSliceMut::new(&mut buffer)], &mut metas));
+        let next_packet = std::future::poll_fn(|cx| {
+            socket.poll_recv(cx, &mut [IoSliceMut::new(&mut buffer)], &mut metas)
+        });
 
         match tokio::time::timeout(Duration::from_secs(1), next_packet).await {
             Ok(count) => assert_eq!(count.unwrap(), 1),
@@ -56,7 +64,9 @@ async fn packets_arrive_in_order_after_the_delay() {
     send(&a, B, b"onetwoend", Some(3));
     let mut buffer = [0; 2048];
     let mut metas = [RecvMeta::default()];
-    std::future::poll_fn(|cx| b.poll_recv(cx, &mut [IoSliceMut::new(&mut buffer)], &mut metas)).await.unwrap();
+    std::future::poll_fn(|cx| b.poll_recv(cx, &mut [IoSliceMut::new(&mut buffer)], &mut metas))
+        .await
+        .unwrap();
 
     assert_eq!((&buffer[..3], metas[0].addr), (&b"one"[..], SocketAddr::new(A, 9)));
     assert_eq!(start.elapsed(), Duration::from_millis(31));
@@ -119,7 +129,11 @@ async fn all_links_of_a_machine_change_together() {
     assert_eq!(working_links().await, [(1, 2), (2, 1)]);
 
     network.set_link(A, B, Some(Link::default()));
-    assert_eq!(working_links().await, [(0, 1), (1, 2), (2, 1)], "the setting of one direction takes precedence");
+    assert_eq!(
+        working_links().await,
+        [(0, 1), (1, 2), (2, 1)],
+        "the setting of one direction takes precedence"
+    );
 
     network.set_links_of(A, None);
     network.set_link(A, B, Some(dead_link));
@@ -133,9 +147,18 @@ async fn all_links_of_a_machine_change_together() {
 #[tokio::test(start_paused = true)]
 async fn the_trace_shows_the_fate_of_every_packet() {
     let output = SharedBuffer::default();
-    let reader = TraceReader { sink: Box::new(output.clone()), packets: true, filter: LineFilter::default() };
-    let network = traced_network(Link { queue_bytes: usize::MAX / 2, ..Link::bad() }, Trace::new(Some(reader)));
-    let count = |fate: &str| output.text().lines().filter(|line| line.split_whitespace().nth(2) == Some(fate)).count();
+    let reader = TraceReader {
+        sink: Box::new(output.clone()),
+        packets: true,
+        filter: LineFilter::default(),
+    };
+    let network = traced_network(
+        Link { queue_bytes: usize::MAX / 2, ..Link::bad() },
+        Trace::new(Some(reader)),
+    );
+    let count = |fate: &str| {
+        output.text().lines().filter(|line| line.split_whitespace().nth(2) == Some(fate)).count()
+    };
     let a = bind(&network, A);
     let b = bind(&network, B);
 
@@ -189,7 +212,10 @@ async fn a_fenced_host_sends_nothing_and_frees_its_address() {
 
     host.fence();
     send(&a, B, b"after the fence", None);
-    assert_eq!(host.bind(SocketAddr::new(A, 10)).unwrap_err().kind(), io::ErrorKind::AddrNotAvailable);
+    assert_eq!(
+        host.bind(SocketAddr::new(A, 10)).unwrap_err().kind(),
+        io::ErrorKind::AddrNotAvailable
+    );
 
     let new_socket = bind(&network, A);
     send(&a, B, b"after the fence", None);
@@ -209,6 +235,9 @@ async fn port_zero_binds_a_new_port_on_the_own_address() {
     assert_eq!(address.ip(), A);
 
     drop(first);
-    assert_ne!(host.bind(SocketAddr::from(([0, 0, 0, 0], 0))).unwrap().local_addr().unwrap(), address);
+    assert_ne!(
+        host.bind(SocketAddr::from(([0, 0, 0, 0], 0))).unwrap().local_addr().unwrap(),
+        address
+    );
     assert!(host.bind(SocketAddr::new(B, 0)).is_err());
 }

@@ -11,12 +11,23 @@ pub struct LineFilter(Vec<String>);
 impl LineFilter {
     /// Parses a comma-separated list of patterns.
     pub fn new(filter: &str) -> LineFilter {
-        LineFilter(filter.split(',').map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned).collect())
+        LineFilter(
+            filter
+                .split(',')
+                .map(str::trim)
+                .filter(|text| !text.is_empty())
+                .map(str::to_owned)
+                .collect(),
+        )
     }
 
     pub(super) fn matches(&self, line: &TraceLine<'_>) -> bool {
         let columns = [line.node, line.kind, line.text];
-        self.0.is_empty() || self.0.iter().any(|pattern| columns.iter().any(|column| contains_pattern(column, pattern)))
+        self.0.is_empty()
+            || self
+                .0
+                .iter()
+                .any(|pattern| columns.iter().any(|column| contains_pattern(column, pattern)))
     }
 }
 
@@ -41,13 +52,29 @@ mod tests {
 
     #[test]
     fn texts_are_alternatives_and_numbers_are_whole() {
-        let line =
-            TraceLine { time: Duration::ZERO, node: "storage-1", kind: "Heartbeat", text: "chunk 12:3 at 10.0.0.1:70" };
+        let line = TraceLine {
+            time: Duration::ZERO,
+            node: "storage-1",
+            kind: "Heartbeat",
+            text: "chunk 12:3 at 10.0.0.1:70",
+        };
         let matches = |filter: &str| LineFilter::new(filter).matches(&line);
 
-        assert!(matches("") && matches("storage-1") && matches("Heart") && matches("12:3") && matches("nobody, 12:3"));
+        assert!(
+            matches("")
+                && matches("storage-1")
+                && matches("Heart")
+                && matches("12:3")
+                && matches("nobody, 12:3")
+        );
         assert!(matches("storage-") && matches("storage"));
-        assert!(!matches("storage-2") && !matches("2:3") && !matches("12:34") && !matches("nobody") && !matches("1:7"));
+        assert!(
+            !matches("storage-2")
+                && !matches("2:3")
+                && !matches("12:34")
+                && !matches("nobody")
+                && !matches("1:7")
+        );
 
         let tenth = TraceLine { node: "storage-10", ..line };
         assert!(!LineFilter::new("storage-1").matches(&tenth));

@@ -26,7 +26,8 @@ impl Trace {
 
 /// A `tracing` layer that writes events to the trace of the current thread.
 ///
-/// The actor's name comes from the enclosing span: `actor{name}` for the actor's own work, or `serve{actor}` for a request. The node's name comes from the running task's scope.
+/// The actor's name comes from the enclosing span: `actor{name}` for the actor's own work, or
+/// `serve{actor}` for a request. The node's name comes from the running task's scope.
 #[derive(Clone, Copy, Debug)]
 pub struct LogLayer;
 
@@ -42,7 +43,8 @@ struct ActorName(String);
 
 impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for LogLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
-        // An `actor` span has the actor's name in the field `name`, and other spans have it in `actor`.
+        // An `actor` span has the actor's name in the field `name`, and other spans have it in
+        // `actor`.
         let field_name = if attributes.metadata().name() == "actor" { "name" } else { "actor" };
         let mut actor = FieldValue { name: field_name, value: None };
         attributes.record(&mut actor);
@@ -57,11 +59,15 @@ impl<S: Subscriber + for<'s> LookupSpan<'s>> Layer<S> for LogLayer {
 
         // Label the line with the innermost actor, or else with the last part of the module path.
         let mut spans = context.event_scope(event).into_iter().flatten();
-        let actor = spans.find_map(|span| span.extensions().get::<ActorName>().map(|actor| actor.0.clone()));
+        let actor = spans
+            .find_map(|span| span.extensions().get::<ActorName>().map(|actor| actor.0.clone()));
         let metadata = event.metadata();
-        let kind = actor.unwrap_or_else(|| metadata.target().rsplit("::").next().unwrap_or_default().to_owned());
+        let kind = actor.unwrap_or_else(|| {
+            metadata.target().rsplit("::").next().unwrap_or_default().to_owned()
+        });
 
-        let mut text = EventText { level: metadata.level().as_str().to_lowercase(), ..EventText::default() };
+        let mut text =
+            EventText { level: metadata.level().as_str().to_lowercase(), ..EventText::default() };
         event.record(&mut text);
         let scope = Scope::current();
         trace.add_log_line(super::node_name(scope.as_ref()), &kind, &text.to_string());

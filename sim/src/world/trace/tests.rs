@@ -24,7 +24,8 @@ impl Write for SharedBuffer {
 
 /// Runs `work` on a new runtime whose clock is paused.
 fn on_paused_time<T>(work: impl AsyncFnOnce() -> T) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(work())
 }
 
@@ -55,15 +56,24 @@ fn hashes_are_equal_only_if_all_events_are() {
         assert_ne!(baseline, other);
     }
 
-    let reader = TraceReader { sink: Box::new(io::sink()), packets: true, filter: LineFilter::default() };
-    assert_eq!(baseline, hash("a", "bc", 2, b"x", Some(reader)), "a reader does not change the hash");
+    let reader =
+        TraceReader { sink: Box::new(io::sink()), packets: true, filter: LineFilter::default() };
+    assert_eq!(
+        baseline,
+        hash("a", "bc", 2, b"x", Some(reader)),
+        "a reader does not change the hash"
+    );
 }
 
 #[test]
 fn a_reader_gets_matching_lines_and_the_trace_keeps_the_latest() {
     on_paused_time(async || {
         let output = SharedBuffer::default();
-        let reader = TraceReader { sink: Box::new(output.clone()), packets: true, filter: LineFilter::new("send,one") };
+        let reader = TraceReader {
+            sink: Box::new(output.clone()),
+            packets: true,
+            filter: LineFilter::new("send,one"),
+        };
         let trace = Trace::new(Some(reader));
 
         trace.record("event", format_args!("one\nmore"));
@@ -88,7 +98,10 @@ fn log_lines_show_node_and_actor_and_are_not_hashed() {
     let _default = tracing::subscriber::set_default(subscriber);
 
     on_paused_time(async || {
-        let offload = crate::world::offload::SimOffload::new(crate::world::random::Seed::new(1), Default::default());
+        let offload = crate::world::offload::SimOffload::new(
+            crate::world::random::Seed::new(1),
+            Default::default(),
+        );
         let scope = Scope::new("storage-1", Arc::new(offload));
         let trace = Trace::new(None);
         trace.capture_log_lines();
@@ -96,7 +109,8 @@ fn log_lines_show_node_and_actor_and_are_not_hashed() {
 
         scope
             .enter(async {
-                let _span = tracing::info_span!(target: "dfs_test", "serve", actor = "Heartbeat").entered();
+                let _span =
+                    tracing::info_span!(target: "dfs_test", "serve", actor = "Heartbeat").entered();
                 tracing::warn!(target: "dfs_test::part", chunk = %"1:2", "it is late");
                 tracing::debug!(target: "dfs_test::part", "too fine");
                 tracing::warn!(target: "others", "not ours");
@@ -112,7 +126,10 @@ fn log_lines_show_node_and_actor_and_are_not_hashed() {
             "-           part             info: alone\n",
         ];
         // Skip the timestamp in the first 15 columns.
-        assert_eq!(trace.last_lines(9).iter().map(|line| &line[15..]).collect::<Vec<_>>(), expected);
+        assert_eq!(
+            trace.last_lines(9).iter().map(|line| &line[15..]).collect::<Vec<_>>(),
+            expected
+        );
         assert_eq!(trace.summary(), before);
     });
 }

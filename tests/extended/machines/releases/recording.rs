@@ -3,8 +3,8 @@
 //! The tests expect this content in every release, so only add to it.
 
 use super::{
-    ARCHIVE, DISKS, LARGE_BYTES, OTHER_ARCHIVE, OTHER_MACHINE, OUTPUTS, RECORDED_NETWORK, SERVERS, Site, content,
-    until_coded,
+    ARCHIVE, DISKS, LARGE_BYTES, OTHER_ARCHIVE, OTHER_MACHINE, OUTPUTS, RECORDED_NETWORK, SERVERS,
+    Site, content, until_coded,
 };
 use dfs_client::Client;
 use serde_json::Value;
@@ -65,8 +65,9 @@ async fn record_the_cluster_of_a_release() {
 
 /// Stops a site, and archives its machines, its recovery key and the extra `files`.
 fn store(site: &Site, archive: &Path, files: &str) {
-    let mut arguments =
-        "--create --gzip --sparse --hole-detection=raw --sort=name --owner=0 --group=0 --numeric-owner".to_owned();
+    let mut arguments = "--create --gzip --sparse --hole-detection=raw --sort=name --owner=0 \
+                         --group=0 --numeric-owner"
+        .to_owned();
     // Leave out the mirrors' client files, which expire and contain the recorded addresses.
     arguments += " --exclude=mirror-*.toml";
 
@@ -85,7 +86,8 @@ fn start_alone(machine: u8, disks: &str) -> Site {
     let mut site = Site::new();
     site.network = RECORDED_NETWORK.to_owned();
 
-    site.run(machine, &format!("init --data {disks} --same-disk {}", site.host(machine))).succeeds();
+    site.run(machine, &format!("init --data {disks} --same-disk {}", site.host(machine)))
+        .succeeds();
     site.start(machine);
     site.until_reachable(machine);
     site.admin("settings set heartbeat_interval_ms=200ms delete_grace_ms=7d").succeeds();
@@ -97,10 +99,16 @@ fn start_main_site() -> Site {
     let site = start_alone(1, "a1 b1");
 
     for machine in &SERVERS[1..] {
-        site.join(*machine, &site.invite("metadata"), &format!("--data a{machine} b{machine} --same-disk")).succeeds();
+        site.join(
+            *machine,
+            &site.invite("metadata"),
+            &format!("--data a{machine} b{machine} --same-disk"),
+        )
+        .succeeds();
         site.start(*machine);
     }
-    site.join(3, &site.invite("gateway"), &format!("--s3-listen {}", site.gateway_address())).succeeds();
+    site.join(3, &site.invite("gateway"), &format!("--s3-listen {}", site.gateway_address()))
+        .succeeds();
     site.start_gateway();
     site.until_whole(SERVERS.len(), DISKS.len());
 
@@ -126,7 +134,9 @@ fn start_main_site() -> Site {
 fn write_files(site: &Site, directory: &str) {
     let path = |name: &str| site.path(directory).join(name);
     fs::create_dir_all(path("a")).unwrap();
-    for (name, text) in [("a/größe", "linked"), ("empty", ""), ("deleted", "deleted"), ("replaced", "old")] {
+    for (name, text) in
+        [("a/größe", "linked"), ("empty", ""), ("deleted", "deleted"), ("replaced", "old")]
+    {
         fs::write(path(name), text).unwrap();
     }
     fs::write(path("large"), content(directory, LARGE_BYTES)).unwrap();
@@ -167,7 +177,10 @@ fn write_objects(site: &Site) {
     let upload = format!("/bucket/parts?uploadId={}", start.send().succeeds().value("UploadId"));
     let response = site.s3("PUT", &format!("{upload}&partNumber=1")).body("part").send().succeeds();
 
-    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", response.header("etag").unwrap());
+    let part = format!(
+        "<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>",
+        response.header("etag").unwrap()
+    );
     let body = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
     site.s3("POST", &upload).body(body).send().succeeds();
 }

@@ -21,7 +21,8 @@ fn is_expected(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool 
 
     match (sender, row.name, row.requirement) {
         _ if !row.roles.contains(&Role::Gateway) => refusal == Some(&Refusal::NotPermitted),
-        // The tokens belong to the admin. They are invalid for the gateway, although it has the same name.
+        // The tokens belong to the admin. They are invalid for the gateway, although it has the
+        // same name.
         (_, _, Requirement::Token) => refusal == Some(&Refusal::TokenInvalid),
         // A gateway needs the settings to choose the size of chunks.
         (_, "who_leads" | "show_time" | "show_settings", _) => answer.is_ok(),
@@ -30,9 +31,13 @@ fn is_expected(sender: &str, row: &RequestRow, by: By, answer: &Answer) -> bool 
         ("none" | "anonymous", "list_buckets", _) => is_denied || answer.as_deref() == Ok("[]"),
         ("none", ..) => is_denied || is_hidden,
         (_, "find_bucket", _) => answer.is_ok(),
-        ("reader" | "writer", "list_buckets", _) => answer.as_ref().is_ok_and(|reply| reply.contains(SECRET)),
+        ("reader" | "writer", "list_buckets", _) => {
+            answer.as_ref().is_ok_and(|reply| reply.contains(SECRET))
+        }
         (_, _, Requirement::User) => answer.as_ref().is_ok_and(|reply| !reply.contains(SECRET)),
-        ("anonymous" | "stranger" | "root", ..) | ("reader", _, Requirement::Write) => is_denied || is_hidden,
+        ("anonymous" | "stranger" | "root", ..) | ("reader", _, Requirement::Write) => {
+            is_denied || is_hidden
+        }
         // A signed upload must start its path at a bucket, and not at the root.
         (_, "create_blob" | "prepare_blob" | "prepare_blobs", _) if by == By::Name => {
             refusal == Some(&BucketRefusal::NoSuchBucket.into())
@@ -48,12 +53,17 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     let cluster = Cluster::start(1, 2);
     let settings = cluster.settings_file("metadata-1");
     let audit = cluster.path().join("audit.jsonl");
-    fs::write(&settings, format!("audit_log = {audit:?}\n{}", fs::read_to_string(&settings).unwrap())).unwrap();
+    fs::write(
+        &settings,
+        format!("audit_log = {audit:?}\n{}", fs::read_to_string(&settings).unwrap()),
+    )
+    .unwrap();
     cluster.launcher(&["restart", "metadata-1"]).succeeds();
 
     let admin = TestPeer::new(&cluster, Role::Admin, "root");
     let metadata = destination(&cluster, "metadata-1");
-    let fixture = Fixture::new(&cluster, &admin, &TestPeer::new(&cluster, Role::Client, "writer")).await;
+    let fixture =
+        Fixture::new(&cluster, &admin, &TestPeer::new(&cluster, Role::Client, "writer")).await;
     let gateway = TestPeer::new(&cluster, Role::Gateway, "root");
     let storage = destination(&cluster, "storage-1");
 
@@ -64,7 +74,10 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     };
     let writer_key = new_key("writer").await;
     let revoked_key = new_key("writer").await;
-    admin.call(&metadata, &fixture.once(RevokeAccessKey { id: revoked_key.id.clone() })).await.unwrap();
+    admin
+        .call(&metadata, &fixture.once(RevokeAccessKey { id: revoked_key.id.clone() }))
+        .await
+        .unwrap();
     let senders = [
         ("none", None),
         ("anonymous", Some(Signer::Anonymous)),
@@ -78,8 +91,13 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
 
     let mut wrong_answers = Vec::new();
     for (sender, signer) in senders {
-        for Case { service, method, by, send } in cases(&fixture, sender, SessionId(1), fixture.file.revision()) {
-            let table = [NAMESPACE, CHUNKS, NODE].into_iter().find(|table| table.service == service).unwrap();
+        for Case { service, method, by, send } in
+            cases(&fixture, sender, SessionId(1), fixture.file.revision())
+        {
+            let table = [NAMESPACE, CHUNKS, NODE]
+                .into_iter()
+                .find(|table| table.service == service)
+                .unwrap();
             let row = table.rows.iter().find(|row| row.method == method).unwrap();
             let node = if service == Service::Chunks { &storage } else { &metadata };
             let signer = if service == Service::Namespace { signer.clone() } else { None };
@@ -92,23 +110,37 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     }
     assert!(wrong_answers.is_empty(), "{}", wrong_answers.join("\n"));
 
-    // A signed request cannot wrap a request that is reserved for other roles, or for the gateway itself.
+    // A signed request cannot wrap a request that is reserved for other roles, or for the gateway
+    // itself.
     let fetch = FetchAccessKey { id: writer_key.id.clone() };
     let signed = |request| ServeSigned { signer: writer_key.signer(), request };
     for row in NAMESPACE.rows.iter().filter(|row| !row.roles.contains(&Role::Gateway)) {
-        let request = signed(ForwardRequest { method: row.method, version: 1, message: wire::encode(&()) });
-        assert_eq!(gateway.call(&metadata, &request).await, Err(Refusal::NotPermitted.into()), "{}", row.name);
+        let request =
+            signed(ForwardRequest { method: row.method, version: 1, message: wire::encode(&()) });
+        assert_eq!(
+            gateway.call(&metadata, &request).await,
+            Err(Refusal::NotPermitted.into()),
+            "{}",
+            row.name
+        );
     }
     let time = ForwardRequest::new(&ShowTime {});
-    for inner in [ForwardRequest::new(&fetch), ForwardRequest::new(&time), ForwardRequest::new(&signed(time.clone()))] {
+    for inner in [
+        ForwardRequest::new(&fetch),
+        ForwardRequest::new(&time),
+        ForwardRequest::new(&signed(time.clone())),
+    ] {
         assert_eq!(gateway.call(&metadata, &signed(inner)).await, Err(Refusal::Malformed.into()));
     }
 
-    // The leader runs a change only if it carries a recent reading of the leader's clock. Retry with the reading from the refusal.
+    // The leader runs a change only if it carries a recent reading of the leader's clock. Retry
+    // with the reading from the refusal.
     let awaited = |seen, inner| ServeAwaited { seen, signed: signed(inner) };
-    let remove =
-        ForwardRequest::new(&fixture.once(RemoveBucket { bucket: dfs_core::id::InodeId::ROOT, keeps_files: false }));
-    let mut answers = vec![gateway.call(&metadata, &awaited(LeaderTime::default(), remove.clone())).await];
+    let remove = ForwardRequest::new(
+        &fixture.once(RemoveBucket { bucket: dfs_core::id::InodeId::ROOT, keeps_files: false }),
+    );
+    let mut answers =
+        vec![gateway.call(&metadata, &awaited(LeaderTime::default(), remove.clone())).await];
     while answers.len() < 10
         && let Some(&Err(CallError::Refused(Refusal::Late { now }))) = answers.last()
     {
@@ -118,7 +150,10 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     assert_eq!(answers.pop(), Some(Err(Refusal::from(BucketRefusal::NoSuchBucket).into())));
 
     let nested_request = ForwardRequest::new(&awaited(LeaderTime::default(), remove));
-    assert_eq!(gateway.call(&metadata, &signed(nested_request)).await, Err(Refusal::Malformed.into()));
+    assert_eq!(
+        gateway.call(&metadata, &signed(nested_request)).await,
+        Err(Refusal::Malformed.into())
+    );
 
     let AccessKey { info, secret } = gateway.call(&metadata, &fetch).await.unwrap();
     assert_eq!(info, writer_key);
@@ -128,11 +163,14 @@ async fn a_gateway_has_only_the_rights_of_the_key_that_it_names() {
     // The audit log names the user of a key.
     let audit = fs::read_to_string(audit).unwrap();
     let lines = audit.lines().map(|line| line.parse::<Value>().unwrap());
-    let writer_lines: Vec<_> =
-        lines.filter(|line| line["user"] == "writer" && line["access_key"] == writer_key.id.as_str()).collect();
+    let writer_lines: Vec<_> = lines
+        .filter(|line| line["user"] == "writer" && line["access_key"] == writer_key.id.as_str())
+        .collect();
     for outcome in ["done", "refused"] {
         assert!(
-            writer_lines.iter().any(|line| line["outcome"] == outcome && line["gateway"] == "gateway/root"),
+            writer_lines
+                .iter()
+                .any(|line| line["outcome"] == outcome && line["gateway"] == "gateway/root"),
             "{audit}"
         );
     }

@@ -30,7 +30,11 @@ async fn a_replaced_file_keeps_its_mode() {
     std::fs::set_permissions(&target, Permissions::from_mode(0o640)).unwrap();
 
     let part = PartFile::create(&target, &entropy).unwrap();
-    assert_eq!(part.file.metadata().unwrap().mode() & 0o777, 0o600, "nobody else can read what arrives");
+    assert_eq!(
+        part.file.metadata().unwrap().mode() & 0o777,
+        0o600,
+        "nobody else can read what arrives"
+    );
 
     part.finish().unwrap();
     assert_eq!(target.metadata().unwrap().mode() & 0o777, 0o640);
@@ -54,7 +58,11 @@ async fn set_id_bits_are_set_only_on_request() {
     assert_eq!(download("plain", 0o7755, false), 0o1755);
     assert_eq!(download("program", 0o4755, true), 0o4755);
     assert_eq!(download("program", 0o600, true), 0o4755, "a replaced file keeps its mode");
-    assert_eq!(download("program", 0o600, false), 0o755, "but other bytes do not get its privileges");
+    assert_eq!(
+        download("program", 0o600, false),
+        0o755,
+        "but other bytes do not get its privileges"
+    );
 }
 
 #[tokio::test]
@@ -109,7 +117,8 @@ fn revision(commit: u64) -> FileInfo {
 /// Resumes a revision's download. Returns the hidden file and the bytes already in it.
 fn resume(target: &Path, commit: u64, kept: &Kept) -> (PartFile, Vec<u8>) {
     let entropy = World::production("test").entropy;
-    let part = PartFile::resume(target, &revision(commit), &Leftovers::default(), kept, &entropy).unwrap();
+    let part =
+        PartFile::resume(target, &revision(commit), &Leftovers::default(), kept, &entropy).unwrap();
 
     let mut bytes = Vec::new();
     if let Some(mut file) = part.written().unwrap() {
@@ -120,7 +129,8 @@ fn resume(target: &Path, commit: u64, kept: &Kept) -> (PartFile, Vec<u8>) {
 
 /// Interrupts a download.
 ///
-/// Unlocks the hidden file explicitly, because closing it may not be enough: a process that another test forks shares the lock until it calls `exec`.
+/// Unlocks the hidden file explicitly, because closing it may not be enough: a process that another
+/// test forks shares the lock until it calls `exec`.
 fn interrupt(part: PartFile) {
     part.file.unlock().unwrap();
     drop(part);
@@ -194,7 +204,15 @@ async fn another_file_under_the_hidden_name_never_becomes_the_target() {
     assert_eq!(std::fs::read(&hidden_path).unwrap(), b"other");
 
     assert!(is_unfinished(hidden_path.file_name().unwrap().to_str().unwrap()));
-    for name in ["a.part", ".part", ".a.part", ".a.7.part", ".a.0123456789ab.part", ".a.0123456789ab.x.part", "out"] {
+    for name in [
+        "a.part",
+        ".part",
+        ".a.part",
+        ".a.7.part",
+        ".a.0123456789ab.part",
+        ".a.0123456789ab.x.part",
+        "out",
+    ] {
         assert!(!is_unfinished(name), "{name}");
     }
 }
@@ -225,7 +243,9 @@ async fn what_is_remembered_of_directories_is_bounded_and_looked_up_again() {
     let kept = Kept::default();
     let entropy = World::production("test").entropy;
     let target = |number: usize| root.path().join(number.to_string()).join("out");
-    let begin = |number: usize, id| PartFile::resume(&target(number), &revision(id), &leftovers, &kept, &entropy);
+    let begin = |number: usize, id| {
+        PartFile::resume(&target(number), &revision(id), &leftovers, &kept, &entropy)
+    };
 
     for number in 0..=DIRECTORIES_MAX {
         std::fs::create_dir(root.path().join(number.to_string())).unwrap();
@@ -235,7 +255,8 @@ async fn what_is_remembered_of_directories_is_bounded_and_looked_up_again() {
     }
     assert_eq!(leftovers.0.lock().len(), DIRECTORIES_MAX);
 
-    // The first directory was dropped from the list. It is read again, so the hidden file in it is found.
+    // The first directory was dropped from the list. It is read again, so the hidden file in it is
+    // found.
     drop(begin(0, 8).unwrap());
     assert!(names(&root.path().join("0")).is_empty());
     assert_eq!(leftovers.0.lock().len(), DIRECTORIES_MAX);

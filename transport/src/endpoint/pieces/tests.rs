@@ -5,7 +5,9 @@ const ETHERNET: DatagramSize = DatagramSize(1472);
 
 /// Returns a packet whose bytes and id depend on `number`.
 fn packet(number: u32, bytes: usize) -> Vec<u8> {
-    (0..bytes as u32).map(|index| (number >> (index % 4 * 8)) as u8 ^ (index / 4 % 251) as u8).collect()
+    (0..bytes as u32)
+        .map(|index| (number >> (index % 4 * 8)) as u8 ^ (index / 4 % 251) as u8)
+        .collect()
 }
 
 /// Cuts `packet` into datagrams that each hold one piece and its header.
@@ -38,14 +40,20 @@ fn flood(joiner: &mut Joiner, port: u16, count: usize) {
 #[test]
 fn the_format_of_a_piece_is_fixed() {
     let packet = [vec![0x41; 1462], vec![1, 2, 3, 4]].concat();
-    assert_eq!(datagrams(ETHERNET, &packet)[1], [0x1D, 1, 0x05, 0xC0, 0x05, 0xBA, 1, 2, 3, 4, 1, 2, 3, 4]);
+    assert_eq!(
+        datagrams(ETHERNET, &packet)[1],
+        [0x1D, 1, 0x05, 0xC0, 0x05, 0xBA, 1, 2, 3, 4, 1, 2, 3, 4]
+    );
 }
 
 #[test]
 fn the_largest_packet_fills_all_its_datagrams() {
     for size in DATAGRAM_BYTES.map(DatagramSize) {
         let cut = datagrams(size, &vec![0; size.packet_bytes().into()]);
-        assert!(cut.len() >= 3 && cut.iter().all(|datagram| datagram.len() == usize::from(size.0)), "{size:?}");
+        assert!(
+            cut.len() >= 3 && cut.iter().all(|datagram| datagram.len() == usize::from(size.0)),
+            "{size:?}"
+        );
         assert!(size.pieces(PACKET_BYTES_MAX) < u16::BITS as usize);
     }
 }
@@ -56,7 +64,8 @@ fn ordinary_packets_that_arrive_between_pieces_are_kept() {
     let large = packet(1, 2 * 1462);
     let pieces = datagrams(ETHERNET, &large);
     let ordinary = [vec![0x41; 1472], vec![0xC0; 1472], vec![0x42; 30]];
-    let mut batch = [&ordinary[0], &pieces[0], &ordinary[1], &pieces[1], &ordinary[2]].map(Vec::clone).concat();
+    let mut batch =
+        [&ordinary[0], &pieces[0], &ordinary[1], &pieces[1], &ordinary[2]].map(Vec::clone).concat();
 
     let kept_bytes = joiner.take_pieces(&mut batch, &arrival(1, 1472));
     assert!(batch[..kept_bytes] == ordinary.concat() && complete(&mut joiner) == [large]);
@@ -117,12 +126,18 @@ fn pieces_survive_fuzzing() {
         let mut joiner = Joiner::default();
         let genuine = packet(1, 5000);
         let size = DatagramSize([1200, 1472, 4096][input.below(3)]);
-        let mut forged = [datagrams(size, &packet(1, 1 + input.below(16_000))), datagrams(ETHERNET, &genuine)].concat();
+        let mut forged =
+            [datagrams(size, &packet(1, 1 + input.below(16_000))), datagrams(ETHERNET, &genuine)]
+                .concat();
         for _ in 0..input.below(6) {
             // Usually mutate only the header, which most mutations of a whole datagram would miss.
             let index = input.below(forged.len());
             let mutates_all = input.below(4) == 0;
-            let split = if mutates_all { forged[index].len() } else { forged[index].len().min(HEADER_BYTES) };
+            let split = if mutates_all {
+                forged[index].len()
+            } else {
+                forged[index].len().min(HEADER_BYTES)
+            };
             let rest = forged[index].split_off(split);
             input.mutate(&mut forged[index]);
             forged[index].extend(rest);
@@ -136,8 +151,15 @@ fn pieces_survive_fuzzing() {
         }
 
         assert!(joiner.open.len() <= OPEN_PER_PEER_MAX);
-        assert!(joiner.open.iter().all(|packet| packet.bytes.capacity() <= PACKET_BYTES_MAX.into()));
-        assert!(joiner.complete.iter().all(|packet| packet.bytes.len() == usize::from(packet.label.bytes)));
+        assert!(
+            joiner.open.iter().all(|packet| packet.bytes.capacity() <= PACKET_BYTES_MAX.into())
+        );
+        assert!(
+            joiner
+                .complete
+                .iter()
+                .all(|packet| packet.bytes.len() == usize::from(packet.label.bytes))
+        );
         let is_accepted = !complete(&mut joiner).is_empty();
 
         // The forged pieces must not affect a packet from another address.

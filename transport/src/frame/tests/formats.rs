@@ -16,7 +16,10 @@ fn encodings_are_those_of_the_releases() {
     catalog.bytes("request header", header.encode());
     for header in (0..=u8::MAX).filter_map(|kind| FrameHeader::decode([kind, 0, 0, 0, 0]).ok()) {
         if header.kind != FrameKind::GrownMessage(FormatLevel::TRIAL.0 as u8) {
-            catalog.bytes(format!("frame header {:?}", header.kind), FrameHeader { length: 6, ..header }.encode());
+            catalog.bytes(
+                format!("frame header {:?}", header.kind),
+                FrameHeader { length: 6, ..header }.encode(),
+            );
         }
     }
 

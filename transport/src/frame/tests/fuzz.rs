@@ -52,7 +52,9 @@ fn frames_survive_fuzzing() {
 fn hellos_survive_fuzzing() {
     dfs_fuzz::run!(|input| {
         let cluster = Some(ClusterIdentity { id: ClusterId(5), history: History(6) });
-        let mut identity = || PeerIdentity::new(TrustDomain(1), Role::ALL[input.below(Role::ALL.len())], "2").unwrap();
+        let mut identity = || {
+            PeerIdentity::new(TrustDomain(1), Role::ALL[input.below(Role::ALL.len())], "2").unwrap()
+        };
         let local = Hello { cluster, ..Hello::new(&identity()) };
         let peer = identity();
 

@@ -8,7 +8,8 @@ use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
 
 const PAYLOAD_BYTES: usize = 1024 * 1024;
-const LIMITS: TransferLimits = TransferLimits { silence: Duration::from_secs(20), stall: Duration::from_secs(20) };
+const LIMITS: TransferLimits =
+    TransferLimits { silence: Duration::from_secs(20), stall: Duration::from_secs(20) };
 
 /// A loopback network that reports the MTU of Ethernet.
 struct Ethernet(Arc<dyn Network>);
@@ -37,8 +38,12 @@ impl Pair {
     /// Returns `None` if an endpoint cannot bind its address, for example without IPv6.
     fn new(client: EndpointSettings, server: EndpointSettings) -> Option<Pair> {
         let fixture = Fixture::new();
-        let world = World { network: Arc::new(Ethernet(fixture.world.network.clone())), ..fixture.world.clone() };
-        let client = Endpoint::bind(&world, fixture.identity(Role::Client, "alice"), client).ok()?;
+        let world = World {
+            network: Arc::new(Ethernet(fixture.world.network.clone())),
+            ..fixture.world.clone()
+        };
+        let client =
+            Endpoint::bind(&world, fixture.identity(Role::Client, "alice"), client).ok()?;
         let server = Endpoint::bind(&world, fixture.identity(Role::Storage, "1"), server).ok()?;
 
         serve(&world, &server, |_, mut exchange: Exchange| async move {
@@ -76,7 +81,8 @@ impl Pair {
         let to = storage(1, &self.server);
         let control_connection = peers.connection(&to, ConnectionClass::Control).await?;
 
-        let packets = DatagramSize::new(1472).map(|size| LargePackets::beside(&control_connection, size));
+        let packets =
+            DatagramSize::new(1472).map(|size| LargePackets::beside(&control_connection, size));
         connect_once(&self.client.shared, &to, ConnectionClass::Bulk, packets).await
     }
 }
@@ -95,9 +101,11 @@ async fn busy_transfers_get_large_packets_with_ipv4_and_ipv6() {
     let at = |ip: Ipv6Addr| EndpointSettings { listen: (ip, 0).into(), ..loopback() };
     let dual_stack = at(Ipv6Addr::UNSPECIFIED);
 
-    for (client, server) in
-        [(loopback(), loopback()), (dual_stack.clone(), loopback()), (dual_stack, at(Ipv6Addr::LOCALHOST))]
-    {
+    for (client, server) in [
+        (loopback(), loopback()),
+        (dual_stack.clone(), loopback()),
+        (dual_stack, at(Ipv6Addr::LOCALHOST)),
+    ] {
         let Some(pair) = Pair::new(client, server) else { return println!("skipped: no IPv6") };
         read(pair.open_large().await).await.unwrap();
         assert!(pair.client.large_packet_traffic().bytes().1 > PAYLOAD_BYTES as u64);
@@ -124,12 +132,17 @@ async fn a_peer_that_has_not_announced_large_packets_gets_none() {
     }
 
     let pair = Pair::new(loopback(), loopback()).unwrap();
-    assert_eq!(pair.force_large().await.err(), Some(UnreachableReason::Busy), "there is no ordinary connection");
+    assert_eq!(
+        pair.force_large().await.err(),
+        Some(UnreachableReason::Busy),
+        "there is no ordinary connection"
+    );
 }
 
 #[tokio::test]
 async fn large_packets_leave_half_of_the_connections_to_others() {
-    let pair = Pair::new(loopback(), EndpointSettings { client_connections_max: 4, ..loopback() }).unwrap();
+    let pair = Pair::new(loopback(), EndpointSettings { client_connections_max: 4, ..loopback() })
+        .unwrap();
     read(pair.open().await.unwrap()).await.unwrap();
     assert_eq!(pair.force_large().await.err(), Some(UnreachableReason::Busy));
 }

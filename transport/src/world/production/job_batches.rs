@@ -1,7 +1,9 @@
 //! Runs blocking jobs on as few threads as possible.
 //!
-//! Most jobs find their data in memory, and take less time than waking a thread. So one thread runs all jobs that were posted
-//! together. After [`WAIT_MAX`], each job that has not started gets its own thread, and finished jobs deliver their results. A slow disk read therefore hardly delays other jobs.
+//! Most jobs find their data in memory, and take less time than waking a thread. So one thread runs
+//! all jobs that were posted together. After [`WAIT_MAX`], each job that has not started gets its
+//! own thread, and finished jobs deliver their results. A slow disk read therefore hardly delays
+//! other jobs.
 
 #![allow(clippy::disallowed_methods, reason = "the one owner of threads")]
 
@@ -34,7 +36,8 @@ impl JobBatches {
     async fn run_batch(self: Arc<Self>) {
         let jobs = std::mem::take(&mut *self.0.lock());
         let is_single = jobs.len() == 1;
-        let batch = Arc::new(Batch { jobs: Mutex::new(jobs), results: Mutex::new(Some(Vec::new())) });
+        let batch =
+            Arc::new(Batch { jobs: Mutex::new(jobs), results: Mutex::new(Some(Vec::new())) });
 
         let first_thread = batch.clone().add_thread();
         if is_single {

@@ -53,7 +53,10 @@ async fn a_panic_in_a_request_is_counted_and_fails_nobody_else() {
     let request_scope = scope.clone();
 
     assert_eq!(scope.spawn_request(async { bug() }).await, Err(Killed));
-    assert_eq!(scope.spawn_request(async move { request_scope.blocking(bug).await }).await, Err(Killed));
+    assert_eq!(
+        scope.spawn_request(async move { request_scope.blocking(bug).await }).await,
+        Err(Killed)
+    );
     scope.starter().start(Box::pin(async { bug() }));
 
     assert_eq!(scope.task_statistics().request_panics, 3);

@@ -8,7 +8,10 @@ const DEADLINE: Duration = Duration::from_secs(600);
 /// Returns a copy of chunk `index` to `node` that is still pending after an upload.
 fn pending(index: u32, node: u64, now: Instant) -> QueuedCopy {
     QueuedCopy {
-        chunk: ChunkId { blob: BlobId { number: BlobNumber(1), random: 1 }, index: ChunkIndex(index) },
+        chunk: ChunkId {
+            blob: BlobId { number: BlobNumber(1), random: 1 },
+            index: ChunkIndex(index),
+        },
         epoch: Epoch::FIRST,
         work: CopyWork::Stored,
         checksum: Digest([0; 32]),
@@ -23,7 +26,8 @@ fn pending(index: u32, node: u64, now: Instant) -> QueuedCopy {
 fn ordered(index: u32, node: u64, now: Instant) -> QueuedCopy {
     let target = NodeId(node);
     let incarnation = Incarnation(1);
-    let copy = CopyOrder { target, incarnation, drops: 0, replaces: None, reason: CopyReason::TooFew };
+    let copy =
+        CopyOrder { target, incarnation, drops: 0, replaces: None, reason: CopyReason::TooFew };
     let origin = CopyOrigin::Order { mark: OrderMark::NONE, copy: Some(copy), is_urgent: false };
     QueuedCopy { origin, ..pending(index, node, now) }
 }
@@ -53,7 +57,9 @@ fn start_all(queue: &mut CopyQueue, now: Instant) -> Vec<QueuedCopy> {
 #[tokio::test(start_paused = true)]
 async fn targets_take_turns_and_each_gets_its_copies_in_their_order() {
     let now = Instant::now();
-    let mut queue = queue([0, 1, 2].into_iter().flat_map(|index| [pending(index, 1, now), pending(index, 2, now)]));
+    let mut queue = queue(
+        [0, 1, 2].into_iter().flat_map(|index| [pending(index, 1, now), pending(index, 2, now)]),
+    );
 
     let running = start_all(&mut queue, now);
     assert_eq!(running.iter().map(name).collect::<Vec<_>>(), [(1, 0), (2, 0), (1, 1), (2, 1)]);
@@ -63,7 +69,8 @@ async fn targets_take_turns_and_each_gets_its_copies_in_their_order() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_target_leaves_half_of_the_running_copies_to_another() {
     let now = Instant::now();
-    let mut queue = queue((0..9).flat_map(|index| [pending(index, 1, now), pending(index, 2, now)]));
+    let mut queue =
+        queue((0..9).flat_map(|index| [pending(index, 1, now), pending(index, 2, now)]));
     let running = start_all(&mut queue, now);
 
     // Only the copies to node 2 finish.
@@ -95,7 +102,8 @@ async fn ordered_copies_start_in_the_order_of_the_leader_whatever_their_targets(
     while let Some(copy) = running.pop_front() {
         queue.finish(&copy, true);
         running.extend(queue.start_next(now));
-        start_order.extend(running.back().map(name).filter(|last| start_order.last() != Some(last)));
+        start_order
+            .extend(running.back().map(name).filter(|last| start_order.last() != Some(last)));
     }
 
     assert_eq!(start_order, targets.into_iter().zip(0..).collect::<Vec<_>>());
@@ -104,7 +112,8 @@ async fn ordered_copies_start_in_the_order_of_the_leader_whatever_their_targets(
 #[tokio::test(start_paused = true)]
 async fn ordered_copies_go_before_those_of_uploads() {
     let now = Instant::now();
-    let mut queue = queue([pending(0, 1, now), ordered(1, 1, now), pending(2, 1, now), ordered(0, 1, now)]);
+    let mut queue =
+        queue([pending(0, 1, now), ordered(1, 1, now), pending(2, 1, now), ordered(0, 1, now)]);
 
     let running = start_all(&mut queue, now);
     assert_eq!(running.iter().map(name).collect::<Vec<_>>(), [(1, 1), (1, 0), (1, 0), (1, 2)]);
@@ -114,10 +123,12 @@ async fn ordered_copies_go_before_those_of_uploads() {
 #[tokio::test(start_paused = true)]
 async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
     let now = Instant::now();
-    let mut queue = queue((0..4).flat_map(|index| [pending(index, 1, now), pending(index, 2, now)]));
+    let mut queue =
+        queue((0..4).flat_map(|index| [pending(index, 1, now), pending(index, 2, now)]));
 
     // Both copies to node 1 fail, which counts as one failure.
-    let [first_to_1, first_to_2, second_to_1, second_to_2] = start_all(&mut queue, now).try_into().unwrap();
+    let [first_to_1, first_to_2, second_to_1, second_to_2] =
+        start_all(&mut queue, now).try_into().unwrap();
     assert_eq!(queue.retry(first_to_1, now, |failures| failures * PAUSE), []);
     assert_eq!(queue.retry(second_to_1, now, |_| panic!("they ran together")), []);
 
@@ -140,7 +151,11 @@ async fn a_target_that_fails_delays_no_other_and_is_tried_with_one_copy() {
     let probe = queue.start_next(retry_time).unwrap();
     queue.finish(&probe, true);
     let running = start_all(&mut queue, retry_time);
-    assert_eq!(running.iter().map(name).collect::<Vec<_>>(), [(1, 0), (1, 1), (1, 2)], "the others follow at once");
+    assert_eq!(
+        running.iter().map(name).collect::<Vec<_>>(),
+        [(1, 0), (1, 1), (1, 2)],
+        "the others follow at once"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -151,8 +166,10 @@ async fn ordered_copies_are_given_up_together_when_their_target_fails_again_and_
     let mut abandoned_copies = Vec::new();
     for _ in 0..ORDERED_TRIES_MAX {
         assert_eq!(abandoned_copies, []);
-        abandoned_copies =
-            start_all(&mut queue, now).into_iter().flat_map(|copy| queue.retry(copy, now, |_| PAUSE)).collect();
+        abandoned_copies = start_all(&mut queue, now)
+            .into_iter()
+            .flat_map(|copy| queue.retry(copy, now, |_| PAUSE))
+            .collect();
         now += PAUSE;
     }
     assert_eq!(abandoned_copies.len(), 6);
@@ -162,14 +179,23 @@ async fn ordered_copies_are_given_up_together_when_their_target_fails_again_and_
     queue.retry(copy, now, |_| PAUSE);
 
     assert!(queue.add(ordered(0, 1, now)));
-    assert_eq!(start_all(&mut queue, now).len(), 2, "a new order shows that the leader hears the target");
+    assert_eq!(
+        start_all(&mut queue, now).len(),
+        2,
+        "a new order shows that the leader hears the target"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_is_dropped_at_its_deadline() {
     let now = Instant::now();
     let deadline = now + DEADLINE;
-    let mut queue = queue([pending(0, 1, now), pending(1, 1, now), pending(0, 2, now), pending(9, 1, deadline)]);
+    let mut queue = queue([
+        pending(0, 1, now),
+        pending(1, 1, now),
+        pending(0, 2, now),
+        pending(9, 1, deadline),
+    ]);
     let copy = queue.start_next(now).unwrap();
     queue.retry(copy, deadline - PAUSE, |_| PAUSE);
 

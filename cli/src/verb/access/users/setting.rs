@@ -9,11 +9,14 @@ use dfs_client::report::UserSettingsReport;
 use dfs_client::report::moment::parse_span;
 use dfs_client::{Client, FileName};
 use dfs_core::limit::RETENTION_DAYS_MAX;
-use dfs_core::wire::metadata::{ChangeUser, FileOwner, LimitChange, Quota, QuotaChange, UserSettings};
+use dfs_core::wire::metadata::{
+    ChangeUser, FileOwner, LimitChange, Quota, QuotaChange, UserSettings,
+};
 
 #[derive(Args, Debug)]
 pub struct SettingArgs {
-    /// Owner of a new home, and of the files that the user creates with the command line, S3 or a personal mount
+    /// Owner of a new home, and of the files that the user creates with the command line, S3 or a
+    /// personal mount
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(..i64::from(u32::MAX)))]
     uid: Option<u32>,
     /// Their group [default: the uid]
@@ -22,7 +25,8 @@ pub struct SettingArgs {
     /// Limit for the home and all buckets of the user together, such as 100GiB, or none
     #[arg(long, value_name = "SIZE", value_parser = byte_limit)]
     quota: Option<LimitChange>,
-    /// Limit for their files and directories, such as 1M, or none [default: one per 16 KiB of --quota, at least 10k]
+    /// Limit for their files and directories, such as 1M, or none [default: one per 16 KiB of
+    /// --quota, at least 10k]
     #[arg(long, value_name = "N", value_parser = file_limit)]
     files: Option<LimitChange>,
     /// Number of S3 buckets that the user may own
@@ -37,7 +41,11 @@ pub struct SettingArgs {
 fn lock_days(text: &str) -> Result<u32, String> {
     const SECONDS_PER_DAY: u64 = 24 * 3600;
 
-    let seconds = if text == "none" { 0 } else { parse_span(text).map_err(|error| error.to_string())?.as_secs() };
+    let seconds = if text == "none" {
+        0
+    } else {
+        parse_span(text).map_err(|error| error.to_string())?.as_secs()
+    };
     match u32::try_from(seconds.div_ceil(SECONDS_PER_DAY)) {
         Ok(days) if u64::from(days) <= RETENTION_DAYS_MAX => Ok(days),
         _ => Err(format!("the longest retention is {RETENTION_DAYS_MAX}d")),
@@ -74,14 +82,19 @@ impl SettingArgs {
             None if drops_owner => Some(None),
             None => None,
         };
-        let mut change =
-            ChangeUser { owner, quota: self.quota_change(), lock_days: self.object_lock, ..ChangeUser::default() };
+        let mut change = ChangeUser {
+            owner,
+            quota: self.quota_change(),
+            lock_days: self.object_lock,
+            ..ChangeUser::default()
+        };
         if home.is_some() || change.quota != QuotaChange::default() {
             change.home = client.find_home(name, home).await?;
         }
 
         if change != ChangeUser::default() {
-            let settings = client.users().change(&ChangeUser { name: name.to_owned(), ..change }).await?;
+            let settings =
+                client.users().change(&ChangeUser { name: name.to_owned(), ..change }).await?;
             note(format_args!("{name}: {}", UserSettingsReport::from(settings).phrase()));
         }
 

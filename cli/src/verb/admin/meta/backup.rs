@@ -20,7 +20,8 @@ const EXAMPLES: &str = "\
 Example:
   dfs-cli meta backup /srv/backups/metadata.backup
 
-The backup contains the names of all files and where their chunks are, but not their content. Three storage nodes also keep backups by themselves.";
+The backup contains the names of all files and where their chunks are, but not their content. \
+                        Three storage nodes also keep backups by themselves.";
 
 /// Maximum number of attempts at a backup.
 ///
@@ -62,20 +63,24 @@ pub async fn back_up(world: &World, client: &Client, path: &Path) -> Result<(), 
                 note(format_args!("wrote {} to {}", ByteCount(bytes), path.display()));
                 return Ok(());
             }
-            Err(BackupError::Cluster(ClientError::Refused(Refusal::BackupGone))) => sleep(RETRY_PAUSE).await,
+            Err(BackupError::Cluster(ClientError::Refused(Refusal::BackupGone))) => {
+                sleep(RETRY_PAUSE).await
+            }
             Err(BackupError::Cluster(error)) => return Err(error.into()),
             Err(BackupError::File(cause)) => return Err(write_failure(cause)),
         }
     }
 
-    let text = "the metadata leader or its Raft snapshot changed again and again during the backup; try again later";
+    let text = "the metadata leader or its Raft snapshot changed again and again during the \
+                backup; try again later";
     Err(Failure::new(FailureKind::Unavailable, text))
 }
 
 /// Reads the backup at `path` back and checks it.
 fn verify_backup(path: &Path) -> Result<(), Failure> {
     match dfs_nodes::check_backup(path, build::current().levels) {
-        // Only warn about an unknown format: a client of the previous release can fetch a backup that it cannot read.
+        // Only warn about an unknown format: a client of the previous release can fetch a backup
+        // that it cannot read.
         Err(cause) if cause.kind() == io::ErrorKind::Unsupported => {
             note(format_args!("warning: the backup was not checked: {cause}"));
             Ok(())

@@ -13,7 +13,10 @@ const EXAMPLES: &str = "\
 Example:
   dfs-cli meta discard-unknown
 
-After `meta recover`, storage nodes keep the chunks of files that the recovered metadata does not know, because a newer backup could bring these files back. `dfs-cli status` shows their size. This command deletes them for good. Use it when you have checked the result of the recovery.";
+After `meta recover`, storage nodes keep the chunks of files that the recovered metadata does not \
+                        know, because a newer backup could bring these files back. `dfs-cli \
+                        status` shows their size. This command deletes them for good. Use it when \
+                        you have checked the result of the recovery.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -37,15 +40,18 @@ impl DiscardArgs {
                 let amount = format!("{replicas} ({})", ByteCount(status.unknown_bytes));
 
                 let question = format!(
-                    "storage nodes have found {amount} of files that a recovery has lost\n\
-                     delete these and all others for good, so that no backup can bring the files back? [y/N] "
+                    "storage nodes have found {amount} of files that a recovery has lost\ndelete \
+                     these and all others for good, so that no backup can bring the files back? \
+                     [y/N] "
                 );
                 if !self.yes && !confirmed(world, question).await? {
                     return Err(Failure::new(FailureKind::Other, "nothing was deleted"));
                 }
 
                 client.admin().discard_unknown_chunks(status.history).await?;
-                note(format_args!("gave up the unknown chunks; the storage nodes delete them, {amount} so far"));
+                note(format_args!(
+                    "gave up the unknown chunks; the storage nodes delete them, {amount} so far"
+                ));
                 Ok(())
             },
         )

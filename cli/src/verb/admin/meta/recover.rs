@@ -21,23 +21,34 @@ const EXAMPLES: &str = "\
 Examples:
   dfs-cli meta recover --dry-run
   dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key
-  dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key --from /mnt/disk1/backups
+  dfs-cli meta recover --lost metadata-2,metadata-3 --recovery-key recovery.key --from \
+                        /mnt/disk1/backups
   dfs-cli meta recover --config /etc/dfs/node.toml --lost metadata-2,metadata-3
 
-Use this only if most metadata nodes have lost their disks for good, or if `dfs-cli status` says that the metadata is an old copy. Otherwise start them again: the cluster continues when a majority is there.
+Use this only if most metadata nodes have lost their disks for good, or if `dfs-cli status` says \
+                        that the metadata is an old copy. Otherwise start them again: the cluster \
+                        continues when a majority is there.
 
 1. Stop all metadata nodes.
 2. Run --dry-run on each node that has kept its disk.
-3. If a backup on a storage node has a higher log entry than all these nodes, or no disk is left, restore it with --from. That works on any machine.
-4. Otherwise recover the node with the highest term; among equals, the one with the highest log entry. Name the others with --lost.
+3. If a backup on a storage node has a higher log entry than all these nodes, or no disk is left, \
+                        restore it with --from. That works on any machine.
+4. Otherwise recover the node with the highest term; among equals, the one with the highest log \
+                        entry. Name the others with --lost.
 
-If the metadata is an old copy, its log has grown since, so these numbers can mislead. Use the newest backup or disk from before the copy was put back.
+If the metadata is an old copy, its log has grown since, so these numbers can mislead. Use the \
+                        newest backup or disk from before the copy was put back.
 
-Changes that the node or the backup does not have are lost, so keep the other disks until you have checked the result.
+Changes that the node or the backup does not have are lost, so keep the other disks until you have \
+                        checked the result.
 
-The recovered cluster serves one administrator at once: a new one with --recovery-key, or the one that --admin names. Other clients wait until all storage nodes have returned their revocation lists. Keys that the recovered metadata does not know need `dfs-cli certs admit`.
+The recovered cluster serves one administrator at once: a new one with --recovery-key, or the one \
+                        that --admin names. Other clients wait until all storage nodes have \
+                        returned their revocation lists. Keys that the recovered metadata does \
+                        not know need `dfs-cli certs admit`.
 
-A backup does not contain the secret behind S3 access keys. After a restore with --from, they work again when `dfs-cli s3 secret import` has run.";
+A backup does not contain the secret behind S3 access keys. After a restore with --from, they work \
+                        again when `dfs-cli s3 secret import` has run.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -56,19 +67,22 @@ pub struct RecoverArgs {
     /// The other metadata nodes, whose disks are lost for good
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
     lost: Vec<NodeName>,
-    /// Client file of the administrator who is served at once [default: a new one with --recovery-key, or else your own]
+    /// Client file of the administrator who is served at once [default: a new one with
+    /// --recovery-key, or else your own]
     #[arg(long, value_name = "FILE", conflicts_with = "dry_run")]
     admin: Option<PathBuf>,
     /// Where to write the client file of the new administrator [default: recovery-XXXXXXXX.toml]
     #[arg(long, value_name = "FILE", requires = "recovery_key", conflicts_with = "admin")]
     client_file: Option<PathBuf>,
-    /// On a machine that is in no cluster: the address at which others reach it [default: that of its default route]
+    /// On a machine that is in no cluster: the address at which others reach it [default: that of
+    /// its default route]
     #[arg(long, value_name = "IP", requires = "from", conflicts_with = "config")]
     address: Option<IpAddr>,
     /// On such a machine: the UDP port for its metadata node [default: 7001]
     #[arg(long, value_name = "PORT", requires = "from", conflicts_with = "config", value_parser = clap::value_parser!(u16).range(1..65_000))]
     port: Option<u16>,
-    /// On such a machine: a name that no host of the cluster has [default: its host name and a number]
+    /// On such a machine: a name that no host of the cluster has [default: its host name and a
+    /// number]
     #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "config", value_parser = domain_name)]
     name: Option<String>,
     /// Only show what the metadata of this node contains
@@ -80,7 +94,9 @@ impl RecoverArgs {
     pub fn run(self) -> Result<(), Failure> {
         let root = self.recovery_key.as_deref().map(RecoveryKey::read).transpose()?;
         let source = match &self.from {
-            Some(path) => find_backup(path).map_err(|cause| Failure::local_file("read", path, &cause))?,
+            Some(path) => {
+                find_backup(path).map_err(|cause| Failure::local_file("read", path, &cause))?
+            }
             None if self.dry_run => RecoverySource::DryRun,
             None => RecoverySource::Own,
         };
@@ -90,19 +106,32 @@ impl RecoverArgs {
         }
         let lost = self.lost.iter().map(|node| node.id).collect();
 
-        let admin =
-            AdministratorChoice { named: self.admin, new: self.client_file, own: ClusterChoice::default().path().ok() };
-        let host = HostOptions { address: self.address, port: self.port, name: self.name, ..HostOptions::default() };
-        // With a backup and the recovery key, even a machine outside the cluster can run the recovery.
+        let admin = AdministratorChoice {
+            named: self.admin,
+            new: self.client_file,
+            own: ClusterChoice::default().path().ok(),
+        };
+        let host = HostOptions {
+            address: self.address,
+            port: self.port,
+            name: self.name,
+            ..HostOptions::default()
+        };
+        // With a backup and the recovery key, even a machine outside the cluster can run the
+        // recovery.
         let works_on_any_machine = !self.lost.is_empty() && self.from.is_some() && root.is_some();
         let recovery = Recovery { source, lost, root, admin, host };
 
         let outcome = if let Some(config) = &self.config {
-            let settings =
-                load_settings(Some(config), Vec::new(), |sources| NodeSettings::load(Role::Metadata, sources))?;
-            runtime::run(async |world| recovery.run_alone(&world, settings, build::program()).await)?
+            let settings = load_settings(Some(config), Vec::new(), |sources| {
+                NodeSettings::load(Role::Metadata, sources)
+            })?;
+            runtime::run(async |world| {
+                recovery.run_alone(&world, settings, build::program()).await
+            })?
         } else {
-            let directory = if works_on_any_machine { self.machine.create() } else { self.machine.open() }?;
+            let directory =
+                if works_on_any_machine { self.machine.create() } else { self.machine.open() }?;
             runtime::run(async |world| recovery.run(&world, &directory).await)?
         };
 
@@ -115,7 +144,10 @@ impl RecoverArgs {
         report_administrator(&outcome);
         report_next_steps(&outcome, self.config.is_none());
         if self.from.is_some() {
-            note("if the cluster has S3 access keys, they work again after `dfs-cli s3 secret import FILE`");
+            note(
+                "if the cluster has S3 access keys, they work again after `dfs-cli s3 secret \
+                 import FILE`",
+            );
         }
 
         match outcome.unfinished {
@@ -129,10 +161,12 @@ impl RecoverArgs {
 fn report_administrator(outcome: &Recovered) {
     match &outcome.admin {
         _ if !outcome.state.guards_keys => note(
-            "warning: this metadata has format level 1, so it accepts keys that it does not know, and revoked access keys work again",
+            "warning: this metadata has format level 1, so it accepts keys that it does not know, \
+             and revoked access keys work again",
         ),
         None => note(
-            "warning: no administrator was named, so all clients wait for every storage node; if one is lost, recover again with --admin FILE",
+            "warning: no administrator was named, so all clients wait for every storage node; if \
+             one is lost, recover again with --admin FILE",
         ),
         Some(admin) => {
             let name = &admin.record.name;
@@ -142,10 +176,12 @@ fn report_administrator(outcome: &Recovered) {
             }
 
             note(format_args!(
-                "{name} is served at once, with --cluster {path}; other clients wait until all storage nodes have returned their revocation lists"
+                "{name} is served at once, with --cluster {path}; other clients wait until all \
+                 storage nodes have returned their revocation lists"
             ));
             note(
-                "keys that the recovered metadata does not know are refused; `dfs-cli certs admit` lists and admits them",
+                "keys that the recovered metadata does not know are refused; `dfs-cli certs \
+                 admit` lists and admits them",
             );
         }
     }
@@ -155,7 +191,10 @@ fn report_administrator(outcome: &Recovered) {
 fn report_dry_run(state: &RecoveredState, node: NodeName) {
     let last_entry = state.last;
     let files = count(state.files, "file", "files");
-    note(format_args!("{node}: term {}, log entry {}, about {files}", last_entry.term, last_entry.index));
+    note(format_args!(
+        "{node}: term {}, log entry {}, about {files}",
+        last_entry.term, last_entry.index
+    ));
     if state.log_damaged {
         note("its Raft log is damaged, so some of its latest changes may be missing");
     }
@@ -164,26 +203,41 @@ fn report_dry_run(state: &RecoveredState, node: NodeName) {
 /// Prints how much was recovered, and which changes may be lost.
 fn report_recovery(state: &RecoveredState) {
     let RecoveredState { last, files, uploads, log_damaged, silent_storage, .. } = state;
-    note(format_args!("recovered {} as of log entry {}", count(*files, "file", "files"), last.index));
+    note(format_args!(
+        "recovered {} as of log entry {}",
+        count(*files, "file", "files"),
+        last.index
+    ));
     note(
-        "changes after this entry are lost: newer files are missing, and files that were deleted or moved since are back",
+        "changes after this entry are lost: newer files are missing, and files that were deleted \
+         or moved since are back",
     );
 
     if *log_damaged {
-        note("the Raft log of this node is damaged, so some of its latest changes may be missing too");
+        note(
+            "the Raft log of this node is damaged, so some of its latest changes may be missing \
+             too",
+        );
     }
     if *uploads > 0 {
-        note(format_args!("{} must start again", count(*uploads, "interrupted upload", "interrupted uploads")));
+        note(format_args!(
+            "{} must start again",
+            count(*uploads, "interrupted upload", "interrupted uploads")
+        ));
     }
     if *silent_storage > 0 {
         let silent_nodes = count(*silent_storage as u64, "storage node", "storage nodes");
-        note(format_args!("{silent_nodes} did not respond; check with `dfs-cli status` that all accept this recovery"));
+        note(format_args!(
+            "{silent_nodes} did not respond; check with `dfs-cli status` that all accept this \
+             recovery"
+        ));
     }
 }
 
 /// Prints the steps with which the operator restarts the cluster.
 ///
-/// `has_service` is true if the machine's service runs the node, and false if the node runs from `--config`.
+/// `has_service` is true if the machine's service runs the node, and false if the node runs from
+/// `--config`.
 fn report_next_steps(Recovered { state, settings, is_new, .. }: &Recovered, has_service: bool) {
     let node = settings.name();
     let address = settings.advertise.unwrap_or(settings.listen);
@@ -194,14 +248,16 @@ fn report_next_steps(Recovered { state, settings, is_new, .. }: &Recovered, has_
         note("now start the service");
         if *is_new {
             note(format_args!(
-                "this machine has the new {node}; on each other machine run: dfs-cli set-address --metadata {address}"
+                "this machine has the new {node}; on each other machine run: dfs-cli set-address \
+                 --metadata {address}"
             ));
             note("give users that address for their client files");
         }
 
         for other in other_nodes {
             note(format_args!(
-                "then, on the machine of {other}, move its old data aside and run: dfs-cli disks replace {other}; if that machine is lost: dfs-cli meta remove {other}"
+                "then, on the machine of {other}, move its old data aside and run: dfs-cli disks \
+                 replace {other}; if that machine is lost: dfs-cli meta remove {other}"
             ));
         }
         return;

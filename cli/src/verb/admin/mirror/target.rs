@@ -14,7 +14,10 @@ use dfs_client::failure::{Failure, FailureKind};
 use dfs_client::rate_limit::RateLimit;
 use dfs_client::report::moment::{parse_span, utc};
 use dfs_client::report::{DifferenceReport, MirrorVerifyReport, mirror_name, mirror_progress};
-use dfs_client::{Client, ComparedBytes, FileName, MirrorError, Mirrors, RoundLimits, RoundProgress, TargetOptions};
+use dfs_client::{
+    Client, ComparedBytes, FileName, MirrorError, Mirrors, RoundLimits, RoundProgress,
+    TargetOptions,
+};
 use dfs_core::wire::metadata::{MirrorChange, MirrorPace, MirrorRefusal, MirrorWork, SnapshotInfo};
 use dfs_machine::mirror::MachineMirror;
 use std::time::Duration;
@@ -25,32 +28,38 @@ Examples:
   dfs-cli mirror add projects --from - --every 5m --limit 50MiB < invitation
   dfs-cli mirror add projects --from INVITATION --keep before-failback
 
-Run it as root on a machine of the cluster that gets the copy. Its service runs the mirror. Run it on a second machine too, so that either can; the same command also replaces a revoked key.";
+Run it as root on a machine of the cluster that gets the copy. Its service runs the mirror. Run it \
+                        on a second machine too, so that either can; the same command also \
+                        replaces a revoked key.";
 
 const VERIFY_HELP: &str = "\
 Examples:
   dfs-cli mirror verify projects
   dfs-cli mirror verify projects --all
 
-It compares all names and attributes, and a sample of the bytes. The service does that once a week. Rounds wait meanwhile. The exit code is 7 if something differs.";
+It compares all names and attributes, and a sample of the bytes. The service does that once a \
+                           week. Rounds wait meanwhile. The exit code is 7 if something differs.";
 
 const RESYNC_HELP: &str = "\
 Examples:
   dfs-cli mirror resync projects
   dfs-cli mirror resync projects --from INVITATION      if the source was made again
 
-The copy becomes what the source is now, even if that is empty or older. Its last snapshot is held first.";
+The copy becomes what the source is now, even if that is empty or older. Its last snapshot is held \
+                           first.";
 
 const PROMOTE_HELP: &str = "\
 Examples:
-  dfs-cli mirror promote projects            after `dfs-cli mirror demote` at the source; nothing is lost
+  dfs-cli mirror promote projects            after `dfs-cli mirror demote` at the source; nothing \
+                            is lost
   dfs-cli mirror promote projects --force    if the source is gone; its latest changes are missing
 
-With --force, a demoted source also becomes writable again. Never write at both sites: only one side of such changes can become the tree.";
+With --force, a demoted source also becomes writable again. Never write at both sites: only one \
+                            side of such changes can become the tree.";
 
 /// The things that a mirror does not copy, as text for the user.
-const LEFT_OUT: &str =
-    "users, keys, grants, quotas, redundancy, trash, locks, bucket settings, older versions and retention";
+const LEFT_OUT: &str = "users, keys, grants, quotas, redundancy, trash, locks, bucket settings, \
+                        older versions and retention";
 
 #[derive(Args, Debug)]
 struct PlaceArgs {
@@ -83,7 +92,8 @@ pub struct AddArgs {
     source: Option<FileName>,
     #[command(flatten)]
     pace: PaceArgs,
-    /// If the directory has changes that the source lacks, save them as a held snapshot with this name
+    /// If the directory has changes that the source lacks, save them as a held snapshot with this
+    /// name
     #[arg(long, value_name = "NAME")]
     keep: Option<String>,
     /// Accept a bucket with versioning, and copy only its current objects
@@ -136,7 +146,11 @@ pub struct PromoteArgs {
 /// Parses the argument of `--every`.
 fn interval(text: &str) -> Result<Duration, String> {
     let time = parse_span(text).map_err(|error| error.to_string())?;
-    if time >= MirrorPace::INTERVAL_MIN { Ok(time) } else { Err("it must be at least a second".to_owned()) }
+    if time >= MirrorPace::INTERVAL_MIN {
+        Ok(time)
+    } else {
+        Err("it must be at least a second".to_owned())
+    }
 }
 
 fn show_progress(work: MirrorWork) {
@@ -144,7 +158,11 @@ fn show_progress(work: MirrorWork) {
 }
 
 /// Runs one mirror round, and returns its totals of files and bytes.
-async fn run_round(mirrors: &Mirrors, source: &Client, progress: &RoundProgress) -> Result<MirrorWork, MirrorError> {
+async fn run_round(
+    mirrors: &Mirrors,
+    source: &Client,
+    progress: &RoundProgress,
+) -> Result<MirrorWork, MirrorError> {
     mirrors.run_round(source, RoundLimits::default(), progress).await?;
     Ok(progress.work(false))
 }
@@ -162,12 +180,14 @@ impl PlaceArgs {
 
         let local_machine = dfs_lab::launcher::Layout::of(&cluster.path()?)?.first_machine();
         let machine = MachineArgs { dir: self.machine.dir.clone().or(local_machine) }.open();
-        let machine = machine.map_err(|failure| failure.hint("run this as root on a machine of the cluster"))?;
+        let machine = machine
+            .map_err(|failure| failure.hint("run this as root on a machine of the cluster"))?;
 
         run_with_client(
             |world| machine.privileges.as_caller(|| cluster.client(world)),
             async |world, client| {
-                let machine_mirror = MachineMirror::new(world, &machine, client, directory.name.clone()).await?;
+                let machine_mirror =
+                    MachineMirror::new(world, &machine, client, directory.name.clone()).await?;
                 command(&machine_mirror, &client.mirrors(directory.name.clone())).await
             },
         )
@@ -183,7 +203,8 @@ impl PaceArgs {
 
     /// Applies `--every` and `--limit` to a target, if they change its pace.
     pub async fn apply(&self, mirrors: &Mirrors) -> Result<(), Failure> {
-        let old_pace = mirrors.show().await?.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?.pace;
+        let old_pace =
+            mirrors.show().await?.target().ok_or(MirrorError::from(MirrorRefusal::NotTarget))?.pace;
         let new_pace = self.merged_into(old_pace);
 
         if new_pace != old_pace {
@@ -199,7 +220,8 @@ impl AddArgs {
         let directory = &self.target.place.directory;
         directory.check_new()?;
         if let Some(name) = &self.keep {
-            SnapshotInfo::check_name(name).map_err(|refusal| Failure::new(FailureKind::Usage, refusal))?;
+            SnapshotInfo::check_name(name)
+                .map_err(|refusal| Failure::new(FailureKind::Usage, refusal))?;
         }
 
         let options = TargetOptions {
@@ -223,7 +245,10 @@ impl AddArgs {
             outcome?;
 
             self.pace.apply(mirrors).await?;
-            note(format_args!("{directory} is read-only, and follows {name} of the cluster {}", invitation.cluster));
+            note(format_args!(
+                "{directory} is read-only, and follows {name} of the cluster {}",
+                invitation.cluster
+            ));
             note(format_args!("not copied: {LEFT_OUT}"));
             note("the service of this machine runs the mirror; see `dfs-cli mirror status`");
             Ok(())
@@ -237,30 +262,47 @@ impl VerifyArgs {
         let verify = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
             Ok((mirrors.verify(source, bytes, progress).await?, progress.work(true)))
         };
-        let (comparison, work) =
-            self.target.run(async |machine_mirror, _| machine_mirror.take_over(true, &show_progress, verify).await)?;
+        let (comparison, work) = self.target.run(async |machine_mirror, _| {
+            machine_mirror.take_over(true, &show_progress, verify).await
+        })?;
 
-        let lines =
-            || comparison.named.iter().map(|(name, difference)| format!("{name}: {difference}\n")).collect::<String>();
+        let lines = || {
+            comparison
+                .named
+                .iter()
+                .map(|(name, difference)| format!("{name}: {difference}\n"))
+                .collect::<String>()
+        };
         show(self.json, || MirrorVerifyReport::new(&comparison, work), lines)?;
 
         if comparison.differences > 0 {
-            let message = format!("{} from the source", count(comparison.differences, "name differs", "names differ"));
-            return Err(Failure::new(FailureKind::Integrity, message).hint("`dfs-cli mirror resync` repairs the copy"));
+            let message = format!(
+                "{} from the source",
+                count(comparison.differences, "name differs", "names differ")
+            );
+            return Err(Failure::new(FailureKind::Integrity, message)
+                .hint("`dfs-cli mirror resync` repairs the copy"));
         }
 
-        note(format_args!("the snapshot of {} UTC equals its source: {}", utc(comparison.time), mirror_progress(work)));
+        note(format_args!(
+            "the snapshot of {} UTC equals its source: {}",
+            utc(comparison.time),
+            mirror_progress(work)
+        ));
         Ok(())
     }
 }
 
 impl ResyncArgs {
     pub fn run(&self) -> Result<(), Failure> {
-        let invitation = self.from.as_deref().map(|text| read_invitation(text, "mirror allow")).transpose()?;
+        let invitation =
+            self.from.as_deref().map(|text| read_invitation(text, "mirror allow")).transpose()?;
 
         self.target.run(async |machine_mirror, _| {
             let source = match &invitation {
-                Some(invitation) => Some(machine_mirror.join_source(invitation, self.source.as_ref()).await?),
+                Some(invitation) => {
+                    Some(machine_mirror.join_source(invitation, self.source.as_ref()).await?)
+                }
                 None => None,
             };
             machine_mirror.resync(source, self.current_only).await?;
@@ -285,8 +327,11 @@ impl PromoteArgs {
             let snapshot = mirrors.promote(self.force).await?;
             note(format_args!("{} is writable", place.directory));
             if let Some(snapshot) = snapshot {
-                let loss_note =
-                    if self.force { "any later changes at the source are missing" } else { "nothing is missing" };
+                let loss_note = if self.force {
+                    "any later changes at the source are missing"
+                } else {
+                    "nothing is missing"
+                };
                 note(format_args!("it has the state of {} UTC; {loss_note}", utc(snapshot.time)));
             }
             Ok(())
@@ -305,7 +350,9 @@ impl PromoteArgs {
             // Copy the source's last changes first, so that nothing is lost.
             let finish = async |mirrors: &Mirrors, source: &Client, progress: &RoundProgress| {
                 mirrors.run_last_round(source, RoundLimits::default(), progress).await?;
-                promote(mirrors).await.map_err(|failure: Failure| MirrorError::Caller(failure.into()))
+                promote(mirrors)
+                    .await
+                    .map_err(|failure: Failure| MirrorError::Caller(failure.into()))
             };
             machine_mirror.take_over(false, &show_progress, finish).await
         })

@@ -1,4 +1,5 @@
-//! `drain`, `maintenance`, `nodes remove` and `nodes activate`: take storage nodes out of service, and back.
+//! `drain`, `maintenance`, `nodes remove` and `nodes activate`: take storage nodes out of service,
+//! and back.
 
 use crate::command::connect::ClusterArgs;
 use crate::command::descent;
@@ -32,22 +33,30 @@ Examples:
   dfs-cli maintenance --host oak --for 20min
   dfs-cli maintenance storage-2 --cancel
 
-The command is refused if chunks or writes would be unavailable without this node and the others that are dead, draining or in maintenance. Chunks that no longer have a majority of their copies are still repaired.
+The command is refused if chunks or writes would be unavailable without this node and the others \
+                                    that are dead, draining or in maintenance. Chunks that no \
+                                    longer have a majority of their copies are still repaired.
 
-Before a reboot, use --host. It is also refused if the metadata nodes would have no majority without that host.";
+Before a reboot, use --host. It is also refused if the metadata nodes would have no majority \
+                                    without that host.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
   dfs-cli nodes remove storage-4
   dfs-cli nodes remove --host oak
 
-The node must be dead or drained. Its number is barred, also with another disk, until `dfs-cli nodes activate` takes it back. Its disk is not changed. With --host, all keys of a machine that has joined are revoked too, for good. That includes the keys of users that were made on it, such as that of the administrator from `dfs-cli init`.";
+The node must be dead or drained. Its number is barred, also with another disk, until `dfs-cli \
+                               nodes activate` takes it back. Its disk is not changed. With \
+                               --host, all keys of a machine that has joined are revoked too, for \
+                               good. That includes the keys of users that were made on it, such \
+                               as that of the administrator from `dfs-cli init`.";
 
 const ACTIVATE_EXAMPLES: &str = "\
 Example:
   dfs-cli nodes activate storage-4
 
-The copies of a removed node count again when it has read them back, from ten minutes after its next start.";
+The copies of a removed node count again when it has read them back, from ten minutes after its \
+                                 next start.";
 
 #[derive(Args, Debug)]
 struct NodeArgs {
@@ -114,7 +123,8 @@ pub struct ActivateArgs {
 
 /// Parses the name or the disk path of a storage node. Rejects the names of other nodes.
 pub fn parse_storage_node(text: &str) -> Result<NodeChoice, &'static str> {
-    const HINT: &str = "name a storage node, such as storage-2 or h4:/mnt/disk1, or use --host or --zone; for metadata nodes see `dfs-cli meta`";
+    const HINT: &str = "name a storage node, such as storage-2 or h4:/mnt/disk1, or use --host or \
+                        --zone; for metadata nodes see `dfs-cli meta`";
 
     match text.parse::<NodeChoice>() {
         Ok(NodeChoice::Name(name)) if name.role != Role::Storage => Err(HINT),
@@ -124,7 +134,10 @@ pub fn parse_storage_node(text: &str) -> Result<NodeChoice, &'static str> {
 }
 
 impl NodeArgs {
-    fn run(&self, command: impl AsyncFnOnce(&Client) -> Result<(), Failure>) -> Result<(), Failure> {
+    fn run(
+        &self,
+        command: impl AsyncFnOnce(&Client) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         run_with_client(|world| self.cluster.client(world), async |_, client| command(client).await)
     }
 
@@ -163,7 +176,8 @@ impl DrainArgs {
             for node in nodes {
                 follow_drain(client, node, NOTES).await?;
                 note(format_args!(
-                    "{node} may be switched off; keep its disk until `dfs-cli nodes remove {node}` has succeeded"
+                    "{node} may be switched off; keep its disk until `dfs-cli nodes remove \
+                     {node}` has succeeded"
                 ));
             }
             Ok(())
@@ -201,20 +215,31 @@ impl MaintenanceArgs {
             if self.force {
                 client.admin().force_maintenance(&ids_of(&nodes), &members, self.time).await?;
             } else {
-                client.admin().begin_joint_maintenance(&ids_of(&nodes), &members, self.time).await?;
+                client
+                    .admin()
+                    .begin_joint_maintenance(&ids_of(&nodes), &members, self.time)
+                    .await?;
             }
 
             for gateway in self.excuse_gateways(client, self.time).await? {
-                note(format_args!("{gateway} may be away for {} without an alarm", span(self.time)));
+                note(format_args!(
+                    "{gateway} may be away for {} without an alarm",
+                    span(self.time)
+                ));
             }
             for node in names_of(&nodes) {
-                note(format_args!("{node} may be away for {} before its copies are replaced", span(self.time)));
+                note(format_args!(
+                    "{node} may be away for {} before its copies are replaced",
+                    span(self.time)
+                ));
             }
             if !nodes.is_empty() {
                 warn_about_stripe_margin(client).await?;
             }
             for member in members.into_iter().map(NodeName::metadata) {
-                note(format_args!("{member} may be away; stop no other metadata node until this maintenance ends"));
+                note(format_args!(
+                    "{member} may be away; stop no other metadata node until this maintenance ends"
+                ));
             }
             Ok(())
         })
@@ -228,7 +253,9 @@ impl MaintenanceArgs {
         let host = self.target.host.as_deref();
 
         match self.target.nodes(client).await {
-            Ok(nodes) if self.target.node.is_some() => Ok(MaintenanceTargets { nodes, members: BTreeSet::new() }),
+            Ok(nodes) if self.target.node.is_some() => {
+                Ok(MaintenanceTargets { nodes, members: BTreeSet::new() })
+            }
             Ok(nodes) => {
                 let members = admin.members_beside(host, &ids_of(&nodes)).await?;
                 Ok(MaintenanceTargets { nodes, members })
@@ -236,7 +263,12 @@ impl MaintenanceArgs {
             // A host without disks has no storage nodes, but may have a metadata node or a gateway.
             Err(failure) if failure.kind == FailureKind::NotFound && host.is_some() => {
                 let members = admin.members_beside(host, &[]).await?;
-                let has_gateway = admin.nodes().await?.gateways.iter().any(|gateway| Some(&*gateway.host) == host);
+                let has_gateway = admin
+                    .nodes()
+                    .await?
+                    .gateways
+                    .iter()
+                    .any(|gateway| Some(&*gateway.host) == host);
                 if members.is_empty() && !has_gateway {
                     return Err(failure);
                 }
@@ -249,7 +281,11 @@ impl MaintenanceArgs {
     /// Puts the gateways on `--host` into maintenance for `time`, and returns their names.
     ///
     /// A `time` of zero ends their maintenance.
-    async fn excuse_gateways(&self, client: &Client, time: Duration) -> Result<Vec<NodeName>, Failure> {
+    async fn excuse_gateways(
+        &self,
+        client: &Client,
+        time: Duration,
+    ) -> Result<Vec<NodeName>, Failure> {
         let Some(host) = &self.target.host else { return Ok(Vec::new()) };
         Ok(client.admin().excuse_gateways(host, time).await?)
     }
@@ -258,14 +294,17 @@ impl MaintenanceArgs {
 impl RemoveArgs {
     pub fn run(self) -> Result<(), Failure> {
         self.target.run(async |client| {
-            // Remove the host itself only in a cluster that signs certificates, where machines join with keys of their own.
+            // Remove the host itself only in a cluster that signs certificates, where machines join
+            // with keys of their own.
             let host = match &self.target.host {
                 Some(host) if client.joining().credentials().is_renewable() => Some(host),
                 _ => None,
             };
             let nodes = match self.target.nodes(client).await {
                 // The host may have had only a gateway, or its nodes were removed before.
-                Err(failure) if failure.kind == FailureKind::NotFound && host.is_some() => Vec::new(),
+                Err(failure) if failure.kind == FailureKind::NotFound && host.is_some() => {
+                    Vec::new()
+                }
                 nodes => names_of(&nodes?),
             };
 
@@ -303,14 +342,17 @@ impl RemoveArgs {
 
         for (node, loss) in nodes.iter().zip(losses) {
             client.admin().set_node_mode(node.id, NodeMode::Removed).await?;
-            let loss_note = loss.map(|last_replicas| format!(", and with it {last_replicas}")).unwrap_or_default();
+            let loss_note = loss
+                .map(|last_replicas| format!(", and with it {last_replicas}"))
+                .unwrap_or_default();
             note(format_args!("removed {node}{loss_note}"));
         }
 
         let stripe_check = client.admin().check_stripes_fit(&[]).await.map_err(Failure::from);
         if let Err(Failure { kind: FailureKind::Refused, .. }) = stripe_check {
             note(
-                "warning: too few disks are left for the stripes of coded files; these are degraded until you add one",
+                "warning: too few disks are left for the stripes of coded files; these are \
+                 degraded until you add one",
             );
         }
         Ok(())
@@ -318,16 +360,23 @@ impl RemoveArgs {
 
     /// Finds the credentials that are revoked along with `host`.
     ///
-    /// Fails if the caller's own key was made on that host. The cluster would refuse to remove the host, but only after its nodes were removed.
-    async fn prepare_descent(&self, client: &Client, host: &str) -> Result<PreparedDescent, Failure> {
+    /// Fails if the caller's own key was made on that host. The cluster would refuse to remove the
+    /// host, but only after its nodes were removed.
+    async fn prepare_descent(
+        &self,
+        client: &Client,
+        host: &str,
+    ) -> Result<PreparedDescent, Failure> {
         let descendants = self.descent.prepare(client, Ancestor::Host(host.to_owned())).await?;
 
-        let is_own_key =
-            |descendant: &Descendant| descendant.fate == Fate::OwnKey && descendant.info.host.as_deref() == Some(host);
+        let is_own_key = |descendant: &Descendant| {
+            descendant.fate == Fate::OwnKey && descendant.info.host.as_deref() == Some(host)
+        };
         if descendants.plan().iter().any(is_own_key) {
             let message = format!("your own key was made on {host}, and would end with it");
             return Err(Failure::new(FailureKind::Refused, message).hint(
-                "run this as another administrator; `dfs-cli certs admin NAME` makes one with the recovery key",
+                "run this as another administrator; `dfs-cli certs admin NAME` makes one with the \
+                 recovery key",
             ));
         }
 
@@ -357,9 +406,13 @@ async fn activate(client: &Client, nodes: &[NodeName]) -> Result<(), Failure> {
 ///
 /// While that host is offline, erasure-coded files survive no further loss.
 async fn warn_about_stripe_margin(client: &Client) -> Result<(), Failure> {
-    let has_coded_data = client.admin().status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0);
+    let has_coded_data =
+        client.admin().status().await?.coding.is_some_and(|totals| totals.coded_bytes > 0);
     if has_coded_data && survived_hosts(&client.admin().nodes().await?.storage) < 2 {
-        note("warning: with fewer than six hosts, erasure-coded files have no margin left while a whole host is away");
+        note(
+            "warning: with fewer than six hosts, erasure-coded files have no margin left while a \
+             whole host is away",
+        );
     }
     Ok(())
 }

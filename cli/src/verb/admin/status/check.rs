@@ -1,6 +1,7 @@
 //! `status --check`: prints one line, and exits with a code for a monitoring system.
 //!
-//! It follows the Monitoring Plugins Development Guidelines ("Plugin Return Codes"). Nagios, Icinga and others give their own meaning to the exit codes 1 to 3, and accept no higher ones.
+//! It follows the Monitoring Plugins Development Guidelines ("Plugin Return Codes"). Nagios, Icinga
+//! and others give their own meaning to the exit codes 1 to 3, and accept no higher ones.
 
 use super::{Status, verdict};
 use crate::view::output::print;
@@ -51,7 +52,11 @@ fn line(diagnosis: &Diagnosis) -> String {
         total => format!(" (and {})", count(total - 1, "other problem", "other problems")),
     };
 
-    format!("DFS {} - {}{reason}{other_problems}\n", state(diagnosis.verdict).name, diagnosis.verdict)
+    format!(
+        "DFS {} - {}{reason}{other_problems}\n",
+        state(diagnosis.verdict).name,
+        diagnosis.verdict
+    )
 }
 
 #[cfg(test)]
@@ -60,6 +65,9 @@ mod tests {
 
     #[test]
     fn the_exit_codes_are_those_of_monitoring_plugins() {
-        assert_eq!([OK, WARNING, CRITICAL, UNKNOWN].map(|state| crate::command::exit::code(state.kind)), [0, 1, 2, 3]);
+        assert_eq!(
+            [OK, WARNING, CRITICAL, UNKNOWN].map(|state| crate::command::exit::code(state.kind)),
+            [0, 1, 2, 3]
+        );
     }
 }

@@ -34,10 +34,19 @@ fn under_replicated() -> RepairSummary {
 #[test]
 fn what_the_leader_does_not_know_is_not_called_healthy() {
     let summary = summary();
-    let no_storage = ClusterSummary { storage_alive: 0, capacity_bytes: 0, available_bytes: 0, ..summary.clone() };
+    let no_storage = ClusterSummary {
+        storage_alive: 0,
+        capacity_bytes: 0,
+        available_bytes: 0,
+        ..summary.clone()
+    };
     let outage_screen = screen(&no_storage, 30_000);
-    assert!(outage_screen.contains("space      unknown: no storage node is alive\n"), "{outage_screen}");
-    let repair = "repair     unknown: the new leader is waiting for storage nodes to report (up to 30 s)\n";
+    assert!(
+        outage_screen.contains("space      unknown: no storage node is alive\n"),
+        "{outage_screen}"
+    );
+    let repair =
+        "repair     unknown: the new leader is waiting for storage nodes to report (up to 30 s)\n";
     assert!(outage_screen.contains(repair), "{outage_screen}");
 
     let screen = screen(&summary, 30_000);
@@ -47,11 +56,13 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
         "           metadata-1 has diverged from the other metadata nodes\n",
         "storage    1 of 4 alive, 1 suspect, 1 dead, 1 unknown\n",
         "           storage-2 is dead; last heartbeat 40.1 s ago\n",
-        "           storage-4 is alive; read-only because its disk is full or failed; slow, so it gets less work\n",
+        "           storage-4 is alive; read-only because its disk is full or failed; slow, so it \
+         gets less work\n",
         "           and 7 more: see `dfs-cli nodes`\n",
         "space      1 MiB free of 3 MiB for files; disks: 1 GiB free of 2 GiB\n",
         "limited by storage-2; 512 MiB on other nodes cannot be used for 3 copies\n",
-        "deleted    3 MiB can be restored, for up to 24 h; 1 MiB to be freed by the storage nodes\n",
+        "deleted    3 MiB can be restored, for up to 24 h; 1 MiB to be freed by the storage \
+         nodes\n",
         "copies     replication 3; 17 copies pending\n",
         "backups    latest 12 min 0 s ago; 3 storage nodes have a recent one\n",
     ] {
@@ -72,13 +83,21 @@ fn what_the_leader_does_not_know_is_not_called_healthy() {
 fn diagnosis(repair: RepairSummary, problems: Vec<Problem>) -> Diagnosis {
     let metadata_troubled = Vec::new();
     let storage_troubled = Vec::new();
-    Diagnosis::of(&ClusterSummary { metadata_troubled, storage_troubled, repair, problems, ..summary() }.diagnosed())
+    Diagnosis::of(
+        &ClusterSummary { metadata_troubled, storage_troubled, repair, problems, ..summary() }
+            .diagnosed(),
+    )
 }
 
 /// Returns a repair summary with these counts of chunks that have 0, 1 and 2 of 3 replicas.
 fn lacking(no_replica: u64, one_replica: u64, two_replicas: u64) -> RepairSummary {
     let lacking = LackingChunks([no_replica, one_replica, two_replicas, 0, 0, 0, 0, 0]);
-    RepairSummary { chunks_below: lacking.total(), chunks_unavailable: no_replica, lacking, ..under_replicated() }
+    RepairSummary {
+        chunks_below: lacking.total(),
+        chunks_unavailable: no_replica,
+        lacking,
+        ..under_replicated()
+    }
 }
 
 #[test]
@@ -89,7 +108,10 @@ fn the_worst_problem_decides_the_verdict() {
     assert_eq!(verdict(lacking(0, 0, 5), vec![]), Verdict::Degraded);
     assert_eq!(verdict(lacking(0, 1, 5), vec![]), Verdict::DataAtRisk);
     assert_eq!(verdict(lacking(1, 0, 0), vec![]), Verdict::DataAtRisk);
-    assert_eq!(verdict(lacking(1, 0, 0), vec![Problem::UploadsRefused(Refusal::Unavailable)]), Verdict::Unavailable);
+    assert_eq!(
+        verdict(lacking(1, 0, 0), vec![Problem::UploadsRefused(Refusal::Unavailable)]),
+        Verdict::Unavailable
+    );
 }
 
 #[test]
@@ -102,10 +124,14 @@ fn the_verdict_comes_first_and_each_problem_says_what_to_do() {
         "what to do: start the storage nodes that are down, and keep their disks; list the files:",
         "dfs-cli fsck --unavailable",
         "warning 11 chunks have too few copies",
-        "what to do: no other node can take a copy: start the storage nodes that are down, or add one; list the files:",
+        "what to do: no other node can take a copy: start the storage nodes that are down, or add \
+         one; list the files:",
         "dfs-cli fsck",
     ];
-    assert_eq!(console::strip_ansi_codes(&screen).split_whitespace().collect::<Vec<_>>().join(" "), expected.join(" "));
+    assert_eq!(
+        console::strip_ansi_codes(&screen).split_whitespace().collect::<Vec<_>>().join(" "),
+        expected.join(" ")
+    );
 }
 
 #[test]
@@ -113,9 +139,20 @@ fn a_certificate_is_a_problem_in_its_last_month() {
     let day = |number: u64| WallTime(number * 24 * 3_600_000);
     // Today is day 100. The arguments are the days on which the two certificates expire.
     let kinds = |authority_expiry, node_expiry| {
-        let nodes = [(NodeName::storage(NodeId(1)), day(400)), (NodeName::storage(NodeId(2)), day(node_expiry))];
-        let diagnosis = Diagnosis::with_certificates(&summary(), day(authority_expiry), nodes, day(100));
-        (diagnosis.verdict, diagnosis.problems.iter().map(|problem| problem.cause.kind().name()).collect::<Vec<_>>())
+        let nodes = [
+            (NodeName::storage(NodeId(1)), day(400)),
+            (NodeName::storage(NodeId(2)), day(node_expiry)),
+        ];
+        let diagnosis =
+            Diagnosis::with_certificates(&summary(), day(authority_expiry), nodes, day(100));
+        (
+            diagnosis.verdict,
+            diagnosis
+                .problems
+                .iter()
+                .map(|problem| problem.cause.kind().name())
+                .collect::<Vec<_>>(),
+        )
     };
 
     assert_eq!(kinds(130, 130), (Verdict::Healthy, vec![]));
@@ -150,12 +187,15 @@ fn every_command_to_copy_is_valid() {
         Problem::UpgradeNotFinalized(Default::default()),
     ];
 
-    let mut summary = ClusterSummary { problems, repair: lacking(1, 1, 1), unknown_bytes: 1, ..summary() };
+    let mut summary =
+        ClusterSummary { problems, repair: lacking(1, 1, 1), unknown_bytes: 1, ..summary() };
     summary.storage_troubled.truncate(1);
     let certificates = [(NodeName::storage(node), WallTime(0))];
-    let diagnosis = Diagnosis::with_certificates(&summary.diagnosed(), WallTime(0), certificates, WallTime(0));
+    let diagnosis =
+        Diagnosis::with_certificates(&summary.diagnosed(), WallTime(0), certificates, WallTime(0));
 
-    let commands: BTreeSet<String> = diagnosis.problems.into_iter().filter_map(|problem| problem.command).collect();
+    let commands: BTreeSet<String> =
+        diagnosis.problems.into_iter().filter_map(|problem| problem.command).collect();
     assert_eq!(commands.len(), 25, "{commands:?}");
     for command in commands {
         let error = CommandLine::try_parse_from(command.split(' ')).err();
@@ -165,8 +205,10 @@ fn every_command_to_copy_is_valid() {
 
 #[test]
 fn old_metadata_comes_before_notices_and_hides_its_consequences() {
-    let problems = vec![Problem::FewHosts(1), Problem::MetadataOutdated("storage-1".parse().unwrap())];
-    let sorted_problems = ClusterSummary { problems, repair: under_replicated(), ..summary() }.diagnosed().problems;
+    let problems =
+        vec![Problem::FewHosts(1), Problem::MetadataOutdated("storage-1".parse().unwrap())];
+    let sorted_problems =
+        ClusterSummary { problems, repair: under_replicated(), ..summary() }.diagnosed().problems;
     assert_eq!(
         sorted_problems.iter().map(|problem| problem.kind().name()).collect::<Vec<_>>(),
         ["metadata_outdated", "few_hosts"]
@@ -181,17 +223,22 @@ fn nothing_is_called_whole_that_was_not_looked_at() {
 
     let after_scan = RepairSummary { swept: Some(Duration::from_secs(5)), ..before_scan };
     assert_eq!(repair(&after_scan), "nothing to do; last scan 5.0 s ago");
-    assert!(dfs_client::report::figures::repair(&after_scan, 1, 30_000).starts_with("waiting for the pending copies;"));
+    assert!(
+        dfs_client::report::figures::repair(&after_scan, 1, 30_000)
+            .starts_with("waiting for the pending copies;")
+    );
 
     let text = repair(&under_replicated());
     assert_eq!(
         text,
-        "12 chunks of 5 files under-replicated, 1 chunk of 1 file unavailable\n\
-             13 copies to make (13 MiB), 4 in progress, about 1 min 30 s left\n\
-             3 chunks waiting: no other node can take a copy\n\
-             last scan 5.0 s ago"
+        "12 chunks of 5 files under-replicated, 1 chunk of 1 file unavailable\n13 copies to make \
+         (13 MiB), 4 in progress, about 1 min 30 s left\n3 chunks waiting: no other node can take \
+         a copy\nlast scan 5.0 s ago"
     );
-    assert!(repair(&RepairSummary { more: true, ..under_replicated() }).starts_with("more than 12 chunks"));
+    assert!(
+        repair(&RepairSummary { more: true, ..under_replicated() })
+            .starts_with("more than 12 chunks")
+    );
 }
 
 /// Renders the figures that `status` prints.

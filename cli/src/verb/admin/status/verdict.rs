@@ -20,8 +20,12 @@ pub fn screen(diagnosis: &Diagnosis) -> String {
     }
 
     let entry = |problem: &Problem| {
-        let command = problem.command.as_ref().map(|command| format!(":\n  {command}")).unwrap_or_default();
-        (problem.cause.severity().word(), format!("{}\nwhat to do: {}{command}", problem.message, problem.advice))
+        let command =
+            problem.command.as_ref().map(|command| format!(":\n  {command}")).unwrap_or_default();
+        (
+            problem.cause.severity().word(),
+            format!("{}\nwhat to do: {}{command}", problem.message, problem.advice),
+        )
     };
     headline + "\n" + &labelled(diagnosis.problems.iter().map(entry))
 }

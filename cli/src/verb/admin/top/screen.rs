@@ -59,7 +59,9 @@ impl Screen {
     pub fn handle_key(&mut self, key: u8) {
         match key {
             b'p' | b' ' => self.is_paused = !self.is_paused,
-            b'j' => self.scrolled = (self.scrolled + 1).min(self.reading.nodes.len().saturating_sub(1)),
+            b'j' => {
+                self.scrolled = (self.scrolled + 1).min(self.reading.nodes.len().saturating_sub(1))
+            }
             b'k' => self.scrolled = self.scrolled.saturating_sub(1),
             b'n' => self.order = None,
             b'c' => self.order = Some(|node| node.cpu_ms),
@@ -83,7 +85,9 @@ impl Screen {
             nodes.sort_by_key(|node| Reverse(node.activity.map(order)));
         }
 
-        let mut table = Table::new(["NODE", ">CPU", ">MEMORY", ">IN/S", ">OUT/S", ">REQ/S", ">FSYNC/S", "STATE"]);
+        let mut table = Table::new([
+            "NODE", ">CPU", ">MEMORY", ">IN/S", ">OUT/S", ">REQ/S", ">FSYNC/S", "STATE",
+        ]);
         for NodeRow { name, state, activity } in nodes.into_iter().skip(self.scrolled) {
             match activity {
                 Some(node) => table.row([
@@ -96,7 +100,16 @@ impl Screen {
                     &node.syncs,
                     state,
                 ]),
-                None => table.row([name, &"?", &"?", &"?", &"?", &"?", &"?", &format_args!("{state}, no response")]),
+                None => table.row([
+                    name,
+                    &"?",
+                    &"?",
+                    &"?",
+                    &"?",
+                    &"?",
+                    &"?",
+                    &format_args!("{state}, no response"),
+                ]),
             }
         }
 
@@ -121,9 +134,12 @@ impl Screen {
             lines.push(keys);
         }
 
-        // `ESC [H` moves the cursor to the top, `ESC [K` clears a line, and `ESC [J` clears the rest of the screen.
-        let body: String =
-            lines.into_iter().map(|line| format!("\x1b[K{}\n", truncate_str(line, size.columns, ""))).collect();
+        // `ESC [H` moves the cursor to the top, `ESC [K` clears a line, and `ESC [J` clears the
+        // rest of the screen.
+        let body: String = lines
+            .into_iter()
+            .map(|line| format!("\x1b[K{}\n", truncate_str(line, size.columns, "")))
+            .collect();
         format!("\x1b[H{body}\x1b[J")
     }
 }
@@ -152,7 +168,11 @@ mod tests {
             for key in keys.bytes() {
                 screen.handle_key(key);
             }
-            screen.text().lines().filter_map(|line| line.strip_prefix("storage-")?.chars().next()).collect::<String>()
+            screen
+                .text()
+                .lines()
+                .filter_map(|line| line.strip_prefix("storage-")?.chars().next())
+                .collect::<String>()
         };
 
         assert_eq!(after("", &[20, 10, 30]), "123");
@@ -170,7 +190,12 @@ mod tests {
         let frame = screen.frame(TerminalSize { columns: 20, rows: 10 }, true);
         let frame = console::strip_ansi_codes(&frame);
 
-        assert!(frame.lines().count() == 9 && frame.lines().all(|line| line.len() <= 20), "{frame}");
-        assert!(frame.lines().last().unwrap().starts_with("q quit") && frame.contains("more below"));
+        assert!(
+            frame.lines().count() == 9 && frame.lines().all(|line| line.len() <= 20),
+            "{frame}"
+        );
+        assert!(
+            frame.lines().last().unwrap().starts_with("q quit") && frame.contains("more below")
+        );
     }
 }

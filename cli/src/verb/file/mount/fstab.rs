@@ -6,8 +6,10 @@ use std::ffi::OsString;
 use std::path::Path;
 
 /// Options that only concern mount(8) and systemd, or that make no difference.
-const IGNORED: &str = "defaults rw auto noauto nofail _netdev user users nouser owner group comment exec async dev nodev suid \
-    nosuid atime noatime relatime norelatime strictatime diratime nodiratime lazytime nolazytime acl user_xattr fg hard intr silent loud";
+const IGNORED: &str = "defaults rw auto noauto nofail _netdev user users nouser owner group \
+                       comment exec async dev nodev suid nosuid atime noatime relatime norelatime \
+                       strictatime diratime nodiratime lazytime nolazytime acl user_xattr fg hard \
+                       intr silent loud";
 /// Options that are passed on to `dfs-cli mount`, with `-` in place of `_`.
 const PASSED: &[&str] = &[
     "prefix",
@@ -32,7 +34,8 @@ struct HelperArgs {
     cluster: OsString,
     /// Local directory on which to mount the cluster
     directory: OsString,
-    /// ro, bg, remount, prefix=NAME, allow_other, personal, shared, local_excl, noexec, temp_dir=DIR, inode_cache=SIZE, log=FILE, timeout=TIME, bwlimit=RATE
+    /// ro, bg, remount, prefix=NAME, allow_other, personal, shared, local_excl, noexec,
+    /// temp_dir=DIR, inode_cache=SIZE, log=FILE, timeout=TIME, bwlimit=RATE
     #[arg(short, value_delimiter = ',')]
     options: Vec<String>,
     /// Ignore unknown options
@@ -50,7 +53,8 @@ pub fn arguments() -> Result<Vec<OsString>, clap::Error> {
     }
 
     let helper = HelperArgs::try_parse_from(raw_arguments)?;
-    let mut arguments: Vec<OsString> = ["dfs-cli", "mount", "--detach", "--wait", "--if-absent"].map(Into::into).into();
+    let mut arguments: Vec<OsString> =
+        ["dfs-cli", "mount", "--detach", "--wait", "--if-absent"].map(Into::into).into();
 
     // Pass `CLUSTER:PATH` as the positional source, and a plain name or path with `--cluster`.
     let has_cluster_prefix =
@@ -60,13 +64,15 @@ pub fn arguments() -> Result<Vec<OsString>, clap::Error> {
     }
     arguments.extend([helper.cluster, helper.directory]);
 
-    // Ignore unknown options with `remount`: mount(8) then also passes the options that the kernel shows.
+    // Ignore unknown options with `remount`: mount(8) then also passes the options that the kernel
+    // shows.
     let is_sloppy = helper.sloppy || helper.options.iter().any(|option| option == "remount");
     for option in helper.options {
         // `value` is empty, or starts with `=`.
         let (name, value) = option.split_at(option.find('=').unwrap_or(option.len()));
-        let may_ignore =
-            is_sloppy || IGNORED.split(' ').any(|ignored_name| ignored_name == name) || name.starts_with("x-");
+        let may_ignore = is_sloppy
+            || IGNORED.split(' ').any(|ignored_name| ignored_name == name)
+            || name.starts_with("x-");
 
         if name == "ro" {
             arguments.push("--read-only".into());
@@ -75,7 +81,8 @@ pub fn arguments() -> Result<Vec<OsString>, clap::Error> {
         } else if PASSED.contains(&name) {
             arguments.push(format!("--{}{value}", name.replace('_', "-")).into());
         } else if !may_ignore {
-            let message = format!("unknown option {name}; the options are ro, bg, {}", PASSED.join(", "));
+            let message =
+                format!("unknown option {name}; the options are ro, bg, {}", PASSED.join(", "));
             return Err(HelperArgs::command().error(ErrorKind::InvalidValue, message));
         }
     }

@@ -11,7 +11,12 @@ use dfs_client::{Client, FileTarget};
 use dfs_core::wire::metadata::DirectoryInfo;
 
 /// Prints the attributes of a directory.
-pub async fn show(client: &Client, path: &RemotePath, info: &DirectoryInfo, as_json: bool) -> Result<(), Failure> {
+pub async fn show(
+    client: &Client,
+    path: &RemotePath,
+    info: &DirectoryInfo,
+    as_json: bool,
+) -> Result<(), Failure> {
     // A directory in a snapshot gets no new files, so it has no replication factor.
     let replication = if info.inode.is_in_snapshots() {
         0
@@ -25,14 +30,20 @@ pub async fn show(client: &Client, path: &RemotePath, info: &DirectoryInfo, as_j
 
 fn text(report: DirectoryStatReport, info: &DirectoryInfo) -> String {
     let files = count(report.entries.saturating_sub(report.subdirectories), "file", "files");
-    let replication =
-        if report.replication > 0 { format!("{} for new files", report.replication) } else { "-".to_owned() };
+    let replication = if report.replication > 0 {
+        format!("{} for new files", report.replication)
+    } else {
+        "-".to_owned()
+    };
 
     labelled([
         ("name", report.name),
         ("type", report.file_type.to_owned()),
         ("inode", report.id.to_string()),
-        ("entries", format!("{files}, {}", count(report.subdirectories, "directory", "directories"))),
+        (
+            "entries",
+            format!("{files}, {}", count(report.subdirectories, "directory", "directories")),
+        ),
         ("copies", replication),
         ("modified", format!("{} UTC", utc(info.attributes.modified))),
         ("changed", format!("{} UTC", utc(info.changed))),
@@ -51,6 +62,9 @@ mod tests {
         let info = DirectoryInfo { subdirectories: 1, ..directory_info("photos", 3) };
         let report = directory_report(&path("photos"), &info, 3);
         let text = text(report, &info);
-        assert!(text.starts_with("name       photos/\n") && text.contains("2 files, 1 directory\n"), "{text}");
+        assert!(
+            text.starts_with("name       photos/\n") && text.contains("2 files, 1 directory\n"),
+            "{text}"
+        );
     }
 }

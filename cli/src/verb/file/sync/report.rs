@@ -42,7 +42,8 @@ pub enum SyncAction {
 pub struct SyncChangeReport {
     /// What happens to the path.
     pub action: SyncAction,
-    /// The path relative to the target. A directory's path ends with a slash, and the target itself is `./`.
+    /// The path relative to the target. A directory's path ends with a slash, and the target itself
+    /// is `./`.
     pub path: String,
     /// The size of a copied file; otherwise zero.
     pub bytes: u64,
@@ -114,12 +115,15 @@ impl Observer for SyncView {
         match event {
             Event::Unchanged(files) => journal.totals.unchanged += files,
             Event::Spared(paths) => journal.spared += paths,
-            Event::Done(PathResult { path, bytes, result: Ok(transfer), .. }) => match transfer.outcome {
+            Event::Done(PathResult { path, bytes, result: Ok(transfer), .. }) => match transfer
+                .outcome
+            {
                 Outcome::Unchanged | Outcome::Verified => journal.totals.unchanged += 1,
                 Outcome::Copied => journal.record(path, SyncAction::Copy, bytes.unwrap_or(0), None),
                 Outcome::Vanished => {
                     if !journal.is_quiet && !journal.lists_changes {
-                        self.progress.warn(format_args!("vanished from the source: {}", display_path(path)));
+                        self.progress
+                            .warn(format_args!("vanished from the source: {}", display_path(path)));
                     }
                     journal.record(path, SyncAction::Vanish, 0, None);
                 }
@@ -127,10 +131,13 @@ impl Observer for SyncView {
                 Outcome::Updated => journal.record(path, SyncAction::Update, 0, None),
                 Outcome::Created => journal.record(path, SyncAction::Mkdir, 0, None),
                 Outcome::Deleted => journal.record(path, SyncAction::Delete, 0, None),
-                Outcome::SkippedLink | Outcome::SkippedDevice => journal.record(path, SyncAction::Skip, 0, None),
+                Outcome::SkippedLink | Outcome::SkippedDevice => {
+                    journal.record(path, SyncAction::Skip, 0, None)
+                }
             },
             // Print nothing here: this failure aborts the command, which prints it on exit.
-            Event::Done(PathResult { result: Err(failure), .. }) if failure.kind == FailureKind::Unavailable => {}
+            Event::Done(PathResult { result: Err(failure), .. })
+                if failure.kind == FailureKind::Unavailable => {}
             Event::Done(PathResult { path, result: Err(failure), .. }) => {
                 self.progress.warn(format_args!("not synced: {}: {failure}", display_path(path)));
                 journal.failure_kinds.insert(failure.kind);
@@ -213,7 +220,8 @@ impl Journal {
 
         if !self.is_quiet && self.totals.skipped > 0 {
             note(format_args!(
-                "skipped {}: links to outside of {target} need --all-links, and device nodes need --privileged",
+                "skipped {}: links to outside of {target} need --all-links, and device nodes need \
+                 --privileged",
                 count(self.totals.skipped, "file", "files")
             ));
         }
@@ -228,7 +236,9 @@ impl Journal {
 
     /// Returns a phrase such as "3 deleted" for each kind of change that occurred.
     fn changes(&self) -> Vec<String> {
-        let SyncTotalsReport { copied, bytes, linked, updated, directories, deleted, vanished, .. } = self.totals;
+        let SyncTotalsReport {
+            copied, bytes, linked, updated, directories, deleted, vanished, ..
+        } = self.totals;
         let phrases = [
             (copied, format!("{} copied ({})", count(copied, "file", "files"), ByteCount(bytes))),
             (linked, format!("{linked} linked")),
@@ -245,7 +255,10 @@ impl Journal {
     fn summary(&self, target: &str, mut changes: Vec<String>, is_complete: bool) -> String {
         let unchanged = self.totals.unchanged;
         if changes.is_empty() {
-            return format!("{target} is up to date: {} unchanged", count(unchanged, "file", "files"));
+            return format!(
+                "{target} is up to date: {} unchanged",
+                count(unchanged, "file", "files")
+            );
         }
 
         if unchanged > 0 {
@@ -273,13 +286,16 @@ impl Journal {
     fn verdict(&self) -> Result<(), Failure> {
         let Some(&first_kind) = self.failure_kinds.first() else { return Ok(()) };
 
-        let mut message = format!("{} not synced", count(self.totals.failed, "path was", "paths were"));
+        let mut message =
+            format!("{} not synced", count(self.totals.failed, "path was", "paths were"));
         if self.spared > 0 {
-            message += &format!(", so {} not deleted", count(self.spared, "path was", "paths were"));
+            message +=
+                &format!(", so {} not deleted", count(self.spared, "path was", "paths were"));
         }
 
         let kind = if self.failure_kinds.len() == 1 { first_kind } else { FailureKind::Other };
-        Err(Failure::new(kind, message).hint("the reasons are listed above; --exclude leaves paths out"))
+        Err(Failure::new(kind, message)
+            .hint("the reasons are listed above; --exclude leaves paths out"))
     }
 }
 

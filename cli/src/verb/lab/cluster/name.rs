@@ -32,7 +32,8 @@ struct NamedClusterReport {
 /// Gives a name to the cluster at `path`. Fails if no cluster file is found there.
 pub fn add(name: &ClusterName, path: &Path) -> Result<(), Failure> {
     ClusterFile::find(path).map_err(ClientError::from)?;
-    let path = std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))?;
+    let path =
+        std::path::absolute(path).map_err(|cause| Failure::local_file("find", path, &cause))?;
     ClusterNames::of_user()?.add(name, &path)?;
 
     note(format_args!("to use it: --cluster {name}, or export DFS_CLUSTER={name}"));
@@ -49,11 +50,12 @@ pub fn forget(name: &ClusterName) -> Result<(), Failure> {
 /// Prints the named clusters, and marks the one that commands use by default.
 pub fn list(json: bool) -> Result<(), Failure> {
     let current = ClusterChoice::default().path().ok();
-    let clusters = ClusterNames::of_user()?.all().into_iter().map(|(name, path)| NamedClusterReport {
-        name: name.to_string(),
-        path: path.display().to_string(),
-        current: Some(path) == current,
-    });
+    let clusters =
+        ClusterNames::of_user()?.all().into_iter().map(|(name, path)| NamedClusterReport {
+            name: name.to_string(),
+            path: path.display().to_string(),
+            current: Some(path) == current,
+        });
     let report = ClusterListReport { clusters: clusters.collect() };
 
     show(json, || &report, || text(&report))
@@ -76,7 +78,11 @@ mod tests {
 
     #[test]
     fn the_list_marks_the_current_cluster() {
-        let cluster = NamedClusterReport { name: "prod".to_owned(), path: "/etc/dfs".to_owned(), current: true };
+        let cluster = NamedClusterReport {
+            name: "prod".to_owned(),
+            path: "/etc/dfs".to_owned(),
+            current: true,
+        };
         let report = ClusterListReport { clusters: vec![cluster] };
         assert_eq!(text(&report), "NAME  CURRENT  PATH\nprod  yes      /etc/dfs\n");
     }

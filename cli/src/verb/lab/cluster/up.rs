@@ -1,4 +1,5 @@
-//! `cluster up`: starts a local cluster. In the foreground, it also reports nodes that exit or restart.
+//! `cluster up`: starts a local cluster. In the foreground, it also reports nodes that exit or
+//! restart.
 
 use super::env;
 use crate::command::connect::ClusterChoice;
@@ -59,7 +60,8 @@ pub async fn up(
     }
     if shape.gateways() > 0 {
         note(format_args!("for S3 clients (`dfs-cli cluster env{flag}` prints this again):"));
-        // Print a failure instead of returning it: the cluster is already running and must be watched.
+        // Print a failure instead of returning it: the cluster is already running and must be
+        // watched.
         if let Err(failure) = launcher.s3().and_then(|s3| env::print(&s3, false)) {
             note(failure_text(&failure).trim_end());
         }
@@ -91,7 +93,10 @@ async fn supervise(launcher: &Launcher, interrupt: &mut Interrupt) -> Result<(),
 /// Fails if any node did not start, and suggests the command that starts it.
 ///
 /// `flag` is the option that selects the cluster in that command.
-fn check_complete<'a>(missing: impl Iterator<Item = &'a NodeName>, flag: &str) -> Result<(), Failure> {
+fn check_complete<'a>(
+    missing: impl Iterator<Item = &'a NodeName>,
+    flag: &str,
+) -> Result<(), Failure> {
     let names: Vec<String> = missing.map(ToString::to_string).collect();
     if names.is_empty() {
         return Ok(());
@@ -115,7 +120,9 @@ async fn watch(launcher: &Launcher) -> Result<(), Failure> {
         let mut has_crashed = false;
         for name in previous_nodes.difference(&current_nodes) {
             match launcher.failure_of(*name) {
-                Some(message) => note(format_args!("{name} has crashed; last log message: {message}")),
+                Some(message) => {
+                    note(format_args!("{name} has crashed; last log message: {message}"))
+                }
                 None => note(format_args!("{name} was stopped")),
             }
             has_crashed |= launcher.failure_of(*name).is_some();
@@ -125,7 +132,8 @@ async fn watch(launcher: &Launcher) -> Result<(), Failure> {
         }
 
         if current_nodes.is_empty() && has_crashed {
-            return Err(Failure::new(FailureKind::Other, "no node is running").hint("`dfs-cli cluster logs` shows why"));
+            return Err(Failure::new(FailureKind::Other, "no node is running")
+                .hint("`dfs-cli cluster logs` shows why"));
         }
         if current_nodes.is_empty() && !previous_nodes.is_empty() {
             note("the cluster was stopped");

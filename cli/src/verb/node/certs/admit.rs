@@ -1,4 +1,5 @@
-//! `certs admit`: after a recovery, lists and admits unknown keys, and stops waiting for revocation lists.
+//! `certs admit`: after a recovery, lists and admits unknown keys, and stops waiting for revocation
+//! lists.
 
 use super::list::credential_table;
 use super::revoke::find_key;
@@ -21,9 +22,13 @@ Examples:
   dfs-cli certs admit 3f9c0d1e5a7b42c8960e1f2a3b4c5d6e
   dfs-cli certs admit --without storage-4
 
-After `dfs-cli meta recover`, the cluster refuses the keys of clients that the recovered metadata does not know. Each is listed here once it has tried. Ask its owner for the id, which is in the error: a thief can choose any name. `dfs-cli certs revoke` rejects a key.
+After `dfs-cli meta recover`, the cluster refuses the keys of clients that the recovered metadata \
+                        does not know. Each is listed here once it has tried. Ask its owner for \
+                        the id, which is in the error: a thief can choose any name. `dfs-cli \
+                        certs revoke` rejects a key.
 
-Until all storage nodes have returned their revocation lists, the cluster serves only the administrator that the recovery has recorded.";
+Until all storage nodes have returned their revocation lists, the cluster serves only the \
+                        administrator that the recovery has recorded.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -31,7 +36,8 @@ pub struct AdmitArgs {
     /// Ids of the keys, or certificate files or client files that have them
     #[arg(value_name = "KEY|FILE")]
     keys: Vec<PathBuf>,
-    /// Stop waiting for these storage nodes' revocation lists; keys that only they know to be revoked become valid again
+    /// Stop waiting for these storage nodes' revocation lists; keys that only they know to be
+    /// revoked become valid again
     #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = parse_storage_node)]
     without: Vec<dfs_client::NodeChoice>,
     #[command(flatten)]
@@ -50,12 +56,19 @@ impl AdmitArgs {
 
     /// Stops waiting for the nodes in `--without`, then admits the given keys.
     async fn change(&self, client: &Client) -> Result<(), Failure> {
-        let keys = self.keys.iter().map(|argument| self.find(argument, client)).collect::<Result<Vec<_>, _>>()?;
+        let keys = self
+            .keys
+            .iter()
+            .map(|argument| self.find(argument, client))
+            .collect::<Result<Vec<_>, _>>()?;
 
         if !self.without.is_empty() {
             let lookups = self.without.iter().map(|node| client.admin().resolve(node));
             let nodes = futures_util::future::try_join_all(lookups).await?;
-            client.admin().skip_revocation_lists(nodes.iter().map(|node| node.id).collect()).await?;
+            client
+                .admin()
+                .skip_revocation_lists(nodes.iter().map(|node| node.id).collect())
+                .await?;
             note(format_args!("the cluster does not wait for {}", names(&nodes)));
         }
 
@@ -77,11 +90,16 @@ impl AdmitArgs {
     }
 
     /// Resolves an argument to a key, and to its holder if the certificate is on this machine.
-    fn find(&self, argument: &Path, client: &Client) -> Result<(KeyId, Option<KeyHolder>), Failure> {
+    fn find(
+        &self,
+        argument: &Path,
+        client: &Client,
+    ) -> Result<(KeyId, Option<KeyHolder>), Failure> {
         let (key, certificate) = find_key(argument, &self.cluster, client)?;
         let Some(certificate) = certificate else { return Ok((key, None)) };
 
-        let holder = certificate.role.map(|role| KeyHolder { role, name: certificate.name, host: None });
+        let holder =
+            certificate.role.map(|role| KeyHolder { role, name: certificate.name, host: None });
         Ok((key, holder))
     }
 }
@@ -106,6 +124,8 @@ async fn list(client: &Client) -> Result<(), Failure> {
     }
 
     print(credential_table(waiting_keys))?;
-    note("admit a key with `dfs-cli certs admit KEY`, or reject it with `dfs-cli certs revoke KEY`");
+    note(
+        "admit a key with `dfs-cli certs admit KEY`, or reject it with `dfs-cli certs revoke KEY`",
+    );
     Ok(())
 }

@@ -20,7 +20,10 @@ Examples:
   dfs-cli certs list
   dfs-cli certs list --dir /etc/dfs
 
-Lists the keys of users, nodes and hosts, the signing keys, invitations, access keys and grants of the cluster, each with who has made it. The key of an authority of your own is listed from its first use. If that authority is on this machine, its certificates are listed too.";
+Lists the keys of users, nodes and hosts, the signing keys, invitations, access keys and grants of \
+                        the cluster, each with who has made it. The key of an authority of your \
+                        own is listed from its first use. If that authority is on this machine, \
+                        its certificates are listed too.";
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
@@ -41,18 +44,22 @@ impl ListArgs {
             return list_directory(world, dir);
         }
 
-        let client = ClusterArgs { choice: self.cluster.clone(), timeout: None }.status_client(world);
-        let uses_invitations = client.as_ref().is_ok_and(|client| needs_invitations(&self.cluster, client));
+        let client =
+            ClusterArgs { choice: self.cluster.clone(), timeout: None }.status_client(world);
+        let uses_invitations =
+            client.as_ref().is_ok_and(|client| needs_invitations(&self.cluster, client));
 
         // If a certificate authority is on this machine, list its certificates first.
-        let default_directory = || Some(PathBuf::from("certs")).filter(|dir| client.is_err() || dir.exists());
+        let default_directory =
+            || Some(PathBuf::from("certs")).filter(|dir| client.is_err() || dir.exists());
         let dir = match own_authority(&self.cluster).or_else(default_directory) {
             Some(dir) if !uses_invitations && !self.json => dir,
             _ => return self.list_cluster(&client?).await,
         };
         list_directory(world, &dir)?;
 
-        // Only warn if the cluster cannot be asked: the list of local certificates is useful without it.
+        // Only warn if the cluster cannot be asked: the list of local certificates is useful
+        // without it.
         if let Ok(client) = client {
             print("\n")?;
             if let Err(failure) = self.list_cluster(&client).await {
@@ -68,10 +75,13 @@ impl ListArgs {
         client.close().await;
         let mut credentials = result?;
 
-        // Put the keys first, ordered by host. The sort is stable, so other credentials keep their order.
+        // Put the keys first, ordered by host. The sort is stable, so other credentials keep their
+        // order.
         credentials.sort_by_cached_key(|info| {
-            let key =
-                info.credential.held_key().map(|(_, holder)| (holder.host.clone(), holder.node(), holder.name.clone()));
+            let key = info
+                .credential
+                .held_key()
+                .map(|(_, holder)| (holder.host.clone(), holder.node(), holder.name.clone()));
             (key.is_none(), key)
         });
 
@@ -83,11 +93,15 @@ impl ListArgs {
     }
 }
 
-pub(super) fn credential_table<'c>(credentials: impl IntoIterator<Item = &'c CredentialInfo>) -> Table<7> {
+pub(super) fn credential_table<'c>(
+    credentials: impl IntoIterator<Item = &'c CredentialInfo>,
+) -> Table<7> {
     let mut table = Table::new(["OWNER", "HOST", "KEY", "STATE", "KIND", "MADE (UTC)", "MADE BY"]);
     for info in credentials {
-        let CredentialReport { kind, owner, id, rights, state, maker, maker_key, host, .. } = info.into();
-        let kind = rights.map_or_else(|| kind.replace('_', " "), |rights| format!("{kind} of {rights}"));
+        let CredentialReport { kind, owner, id, rights, state, maker, maker_key, host, .. } =
+            info.into();
+        let kind =
+            rights.map_or_else(|| kind.replace('_', " "), |rights| format!("{kind} of {rights}"));
         let maker = match (maker, maker_key) {
             (Some(name), Some(key)) => format!("{name} ({})", &key[..8]),
             (Some(name), None) => name,
@@ -95,7 +109,15 @@ pub(super) fn credential_table<'c>(credentials: impl IntoIterator<Item = &'c Cre
         };
         let creation_time = info.made.map_or_else(|| "-".to_owned(), utc);
 
-        table.row([&owner, &host.as_deref().unwrap_or("-"), &id, &state, &kind, &creation_time, &maker]);
+        table.row([
+            &owner,
+            &host.as_deref().unwrap_or("-"),
+            &id,
+            &state,
+            &kind,
+            &creation_time,
+            &maker,
+        ]);
     }
     table
 }
@@ -105,7 +127,12 @@ fn list_directory(world: &World, dir: &Path) -> Result<(), Failure> {
     let mut table = Table::new(["OWNER", "KEY", "VALID FROM (UTC)", "VALIDITY"]);
     let now = world.wall_clock.now();
     for certificate in &CertificateDirectory::new(dir, NOTES).list()? {
-        table.row([&owner(certificate), &certificate.key, &utc(certificate.not_before), &state(certificate, now)]);
+        table.row([
+            &owner(certificate),
+            &certificate.key,
+            &utc(certificate.not_before),
+            &state(certificate, now),
+        ]);
     }
     print(table)
 }

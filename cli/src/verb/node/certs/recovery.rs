@@ -20,16 +20,26 @@ use std::path::{Path, PathBuf};
 const RENEW_EXAMPLES: &str = "\
 Examples:
   dfs-cli certs renew                                 your own, in a cluster from `dfs-cli init`
-  dfs-cli certs renew --recovery-key recovery.key     those of this machine, after they have expired or were lost
+  dfs-cli certs renew --recovery-key recovery.key     those of this machine, after they have \
+                              expired or were lost
   dfs-cli certs renew --dir certs                     all of an authority of your own
 
-A cluster from `dfs-cli init` renews by itself. With --recovery-key, a key whose file is missing is replaced, and the cluster revokes the old one when the node has used the new one. With an authority of your own, copy each new .pem and .key to its machine; the old keys stay valid until they expire or are revoked. Running nodes and mounts use new certificates within ten seconds.";
+A cluster from `dfs-cli init` renews by itself. With --recovery-key, a key whose file is missing \
+                              is replaced, and the cluster revokes the old one when the node has \
+                              used the new one. With an authority of your own, copy each new .pem \
+                              and .key to its machine; the old keys stay valid until they expire \
+                              or are revoked. Running nodes and mounts use new certificates \
+                              within ten seconds.";
 
 const ROTATE_EXAMPLES: &str = "\
 Example:
   dfs-cli certs rotate --recovery-key recovery.key
 
-Do this after a metadata node was removed. For a stolen machine, first run `dfs-cli meta remove NODE` and `dfs-cli nodes remove --host NAME`: a rotation locks out no key that the cluster knows. Nodes and clients renew their certificates by themselves, also those that are off now. Open invitations stop working.";
+Do this after a metadata node was removed. For a stolen machine, first run `dfs-cli meta remove \
+                               NODE` and `dfs-cli nodes remove --host NAME`: a rotation locks out \
+                               no key that the cluster knows. Nodes and clients renew their \
+                               certificates by themselves, also those that are off now. Open \
+                               invitations stop working.";
 
 const ADMIN_EXAMPLES: &str = "\
 Example:
@@ -48,10 +58,12 @@ pub struct RenewArgs {
     /// Renew the certificates of this machine with the root key of its cluster
     #[arg(long, value_name = "FILE", conflicts_with_all = ["days", "cluster"])]
     recovery_key: Option<PathBuf>,
-    /// Directory of an authority of your own [default: certs, if it exists], or with --recovery-key of the machine
+    /// Directory of an authority of your own [default: certs, if it exists], or with --recovery-key
+    /// of the machine
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// With an authority of your own: number of days for which the certificates are valid [default: 365]
+    /// With an authority of your own: number of days for which the certificates are valid
+    /// [default: 365]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: Option<u32>,
     #[command(flatten)]
@@ -93,7 +105,8 @@ impl RenewArgs {
             return self.renew_machine(path);
         }
 
-        let has_authority = self.cluster.choice.cluster.is_none() && Path::new(AUTHORITY_DEFAULT).exists();
+        let has_authority =
+            self.cluster.choice.cluster.is_none() && Path::new(AUTHORITY_DEFAULT).exists();
         if self.dir.is_some() || self.days.is_some() || has_authority {
             self.renew_directory()
         } else {
@@ -112,13 +125,19 @@ impl RenewArgs {
             root.renew_machine(&world, &directory, &file).map(|()| file)
         })?;
 
-        note(format_args!("renewed the certificates of {}; a running service uses them within ten seconds", file.name));
+        note(format_args!(
+            "renewed the certificates of {}; a running service uses them within ten seconds",
+            file.name
+        ));
         Ok(())
     }
 
     /// Renews all certificates in the directory of the operator's own authority.
     fn renew_directory(&self) -> Result<(), Failure> {
-        let directory = CertificateDirectory::new(self.dir.as_deref().unwrap_or(Path::new(AUTHORITY_DEFAULT)), NOTES);
+        let directory = CertificateDirectory::new(
+            self.dir.as_deref().unwrap_or(Path::new(AUTHORITY_DEFAULT)),
+            NOTES,
+        );
         let days = self.days.unwrap_or(VALIDITY_DAYS_DEFAULT);
 
         let paths = runtime::run(async |world| directory.renew(&world, days))?;
@@ -131,8 +150,11 @@ impl RenewArgs {
             |world| self.cluster.client(world),
             async |_, client| {
                 client.joining().renew().await.map_err(|error| {
-                    Failure::new(FailureKind::Refused, format_args!("cannot renew the certificate: {error}"))
-                        .hint("ask an administrator for a new invitation or client file")
+                    Failure::new(
+                        FailureKind::Refused,
+                        format_args!("cannot renew the certificate: {error}"),
+                    )
+                    .hint("ask an administrator for a new invitation or client file")
                 })?;
 
                 note(format_args!(
@@ -164,20 +186,29 @@ impl RotateArgs {
         if !lagging_nodes.is_empty() {
             return Err(Failure::new(
                 FailureKind::Unavailable,
-                format_args!("the new key is not used by {}, so the old one stays valid", names(&lagging_nodes)),
+                format_args!(
+                    "the new key is not used by {}, so the old one stays valid",
+                    names(&lagging_nodes)
+                ),
             )
             .hint("see `dfs-cli status`, and run this again"));
         }
-        note(format_args!("the cluster signs with the key {}, and the earlier ones are revoked", issuer.id));
+        note(format_args!(
+            "the cluster signs with the key {}, and the earlier ones are revoked",
+            issuer.id
+        ));
 
-        // Report the keys that the rotation invalidated: only an old issuer's signature vouched for them.
-        for info in
-            old_credentials.iter().filter(|info| matches!(info.maker, Maker::Issuer(_)) && !info.state.has_ended())
+        // Report the keys that the rotation invalidated: only an old issuer's signature vouched for
+        // them.
+        for info in old_credentials
+            .iter()
+            .filter(|info| matches!(info.maker, Maker::Issuer(_)) && !info.state.has_ended())
         {
             let Some((key, holder)) = info.credential.held_key() else { continue };
             note(format_args!(
-                "key {key} of {holder} has ended, with its invitations and access keys: the cluster has no record of making it. \
-                 `dfs-cli certs revoke {key}` lists what else it has made"
+                "key {key} of {holder} has ended, with its invitations and access keys: the \
+                 cluster has no record of making it. `dfs-cli certs revoke {key}` lists what else \
+                 it has made"
             ));
         }
         Ok(())
@@ -188,8 +219,16 @@ impl AdminArgs {
     pub async fn run(self, world: &World) -> Result<(), Failure> {
         let root = RecoveryKey::read(&self.recovery_key)?;
         let path = self.file.prepare()?;
-        let identity =
-            root.create_admin(world, &self.name, self.metadata, &path, &MachineArgs::default().path(), NOTES).await?;
+        let identity = root
+            .create_admin(
+                world,
+                &self.name,
+                self.metadata,
+                &path,
+                &MachineArgs::default().path(),
+                NOTES,
+            )
+            .await?;
         own_client_file::report(&path, &identity);
         Ok(())
     }

@@ -24,7 +24,11 @@ Examples:
   dfs-cli certs revoke /etc/dfs/storage-4.pem
   dfs-cli certs revoke stolen.toml --made-since 2026-11-20 --dry-run
 
-`dfs-cli certs list` shows the keys. Open connections are closed, by storage nodes after their next heartbeat. The invitations and access keys that this key has made end with it. All else that descends from it is listed, and ends only with --made-since. The owner keeps its rights and its other keys; `dfs-cli users remove` locks out a user.";
+`dfs-cli certs list` shows the keys. Open connections are closed, by storage nodes after their \
+                               next heartbeat. The invitations and access keys that this key has \
+                               made end with it. All else that descends from it is listed, and \
+                               ends only with --made-since. The owner keeps its rights and its \
+                               other keys; `dfs-cli users remove` locks out a user.";
 
 #[derive(Args, Debug)]
 #[command(after_help = REVOKE_EXAMPLES)]
@@ -61,10 +65,16 @@ impl RevokeArgs {
         let (key, certificate) = find_key(&self.key, &self.cluster, client)?;
         let descendants = self.descent.prepare(client, Ancestor::Key(key)).await?;
 
-        let held_key =
-            descendants.credentials().filter_map(|info| info.credential.held_key()).find(|(id, _)| *id == key);
+        let held_key = descendants
+            .credentials()
+            .filter_map(|info| info.credential.held_key())
+            .find(|(id, _)| *id == key);
         let holder = held_key.map(|(_, holder)| holder.to_string());
-        let owner = certificate.as_ref().map(owner).or(holder).unwrap_or_else(|| "an unknown owner".to_owned());
+        let owner = certificate
+            .as_ref()
+            .map(owner)
+            .or(holder)
+            .unwrap_or_else(|| "an unknown owner".to_owned());
 
         if self.dry_run {
             note(format_args!("would revoke key {key} of {owner}"));
@@ -90,19 +100,27 @@ pub(super) fn find_key(
     client: &Client,
 ) -> Result<(KeyId, Option<CertificateSummary>), Failure> {
     if let Some(key) = argument.to_str().and_then(|text| text.parse().ok()) {
-        let certificate = known_certificates(cluster).into_iter().find(|certificate| certificate.key == key);
+        let certificate =
+            known_certificates(cluster).into_iter().find(|certificate| certificate.key == key);
         return Ok((key, certificate));
     }
 
     if !argument.exists() {
-        let message = format!("{} is neither a file nor the id of a key, which has 32 digits", argument.display());
-        return Err(Failure::new(FailureKind::NotFound, message).hint("`dfs-cli certs list` shows the keys"));
+        let message = format!(
+            "{} is neither a file nor the id of a key, which has 32 digits",
+            argument.display()
+        );
+        return Err(Failure::new(FailureKind::NotFound, message)
+            .hint("`dfs-cli certs list` shows the keys"));
     }
 
     let certificate = certificate::inspect(argument)?;
     if certificate.is_authority {
-        return Err(Failure::new(FailureKind::Usage, "the authority cannot be revoked or admitted")
-            .hint("create a new one, issue all certificates again and restart all nodes"));
+        return Err(Failure::new(
+            FailureKind::Usage,
+            "the authority cannot be revoked or admitted",
+        )
+        .hint("create a new one, issue all certificates again and restart all nodes"));
     }
     if certificate.domain != client.identity().domain {
         return Err(Failure::new(
@@ -125,9 +143,14 @@ impl RevokedArgs {
         let certificates = known_certificates(&self.cluster);
         let line = |entry: &Revoked| match entry {
             // Do not list a metadata node that is currently a member.
-            Revoked::Member(node) if leadership.members.iter().any(|member| member.node == *node) => String::new(),
+            Revoked::Member(node)
+                if leadership.members.iter().any(|member| member.node == *node) =>
+            {
+                String::new()
+            }
             Revoked::Key(key)
-                if let Some(certificate) = certificates.iter().find(|candidate| candidate.key == *key) =>
+                if let Some(certificate) =
+                    certificates.iter().find(|candidate| candidate.key == *key) =>
             {
                 format!("{entry} of {}\n", owner(certificate))
             }
@@ -142,6 +165,7 @@ impl RevokedArgs {
 
 /// Returns the certificates in the cluster's CA directory, if it is on this machine.
 fn known_certificates(cluster: &ClusterArgs) -> Vec<CertificateSummary> {
-    let directory = own_authority(&cluster.choice).map(|path| CertificateDirectory::new(&path, NOTES));
+    let directory =
+        own_authority(&cluster.choice).map(|path| CertificateDirectory::new(&path, NOTES));
     directory.and_then(|directory| directory.list().ok()).unwrap_or_default()
 }

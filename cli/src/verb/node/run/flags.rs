@@ -13,7 +13,11 @@ impl clap::Args for SettingFlags {
     fn augment_args(command: Command) -> Command {
         command.args(SETTINGS.iter().map(|setting| {
             let name = setting.key.replace('_', "-");
-            Arg::new(setting.key).long(name).value_name("VALUE").allow_hyphen_values(true).help(help(setting))
+            Arg::new(setting.key)
+                .long(name)
+                .value_name("VALUE")
+                .allow_hyphen_values(true)
+                .help(help(setting))
         }))
     }
 
@@ -24,7 +28,9 @@ impl clap::Args for SettingFlags {
 
 impl FromArgMatches for SettingFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<SettingFlags, Error> {
-        let key_and_value = |setting: &Setting| Some((setting.key, matches.get_one::<String>(setting.key)?.clone()));
+        let key_and_value = |setting: &Setting| {
+            Some((setting.key, matches.get_one::<String>(setting.key)?.clone()))
+        };
         Ok(SettingFlags(SETTINGS.iter().filter_map(key_and_value).collect()))
     }
 
@@ -42,5 +48,10 @@ fn help(setting: &Setting) -> String {
     };
 
     let (first_letter, rest) = setting.about.split_at(1);
-    format!("{}{rest}{role_note}: {} [default: {}]", first_letter.to_uppercase(), setting.bounds, setting.default)
+    format!(
+        "{}{rest}{role_note}: {} [default: {}]",
+        first_letter.to_uppercase(),
+        setting.bounds,
+        setting.default
+    )
 }

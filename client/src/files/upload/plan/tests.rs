@@ -15,7 +15,10 @@ const PATIENCE: UploadTimeouts = UploadTimeouts {
 };
 
 fn node(id: u64) -> NodeAddress {
-    NodeAddress { node: NodeId(id), address: ([127, 0, 0, 1], 7000 + u16::try_from(id).unwrap()).into() }
+    NodeAddress {
+        node: NodeId(id),
+        address: ([127, 0, 0, 1], 7000 + u16::try_from(id).unwrap()).into(),
+    }
 }
 
 fn placement(group: u32, epoch: u32, nodes: &[u64]) -> GroupPlacement {
@@ -33,7 +36,14 @@ fn placement(group: u32, epoch: u32, nodes: &[u64]) -> GroupPlacement {
 
 /// Creates a plan whose first group is already placed on nodes 1, 2 and 3.
 fn plan(chunks_total: Option<u64>, parallel: usize) -> UploadPlan {
-    let mut plan = UploadPlan::new(BlobNumber(1), UploadNonce(2), chunks_total, parallel, PATIENCE, Arc::default());
+    let mut plan = UploadPlan::new(
+        BlobNumber(1),
+        UploadNonce(2),
+        chunks_total,
+        parallel,
+        PATIENCE,
+        Arc::default(),
+    );
     plan.handle_placed(placement(0, 1, &[1, 2, 3])).unwrap();
     plan
 }
@@ -113,7 +123,11 @@ async fn each_group_is_placed_once_and_each_chunk_reported_once() {
         for total in [1, 15, 16, 17, 32, 33, 100] {
             let (requests, last_reports) = run(total, is_size_known);
             let groups: Vec<u32> = requests.iter().map(|request| request.group.0).collect();
-            assert_eq!(groups, (1..total.div_ceil(16)).collect::<Vec<_>>(), "{total} chunks, known: {is_size_known}");
+            assert_eq!(
+                groups,
+                (1..total.div_ceil(16)).collect::<Vec<_>>(),
+                "{total} chunks, known: {is_size_known}"
+            );
 
             let mut reported_chunks: Vec<u32> = requests
                 .iter()
@@ -164,7 +178,8 @@ async fn a_dead_primary_gets_its_group_another_placement_and_durable_chunks_stay
     plan.handle_written(&sends[1], written());
 
     // Chunks 0 and 3 have node 1 as their primary.
-    let stopped_chunks = fail(&mut plan, &sends[0], TransferFailure::Call(CallError::TimedOut), now).unwrap();
+    let stopped_chunks =
+        fail(&mut plan, &sends[0], TransferFailure::Call(CallError::TimedOut), now).unwrap();
     assert_eq!(stopped_chunks, [ChunkIndex(3)]);
 
     // The plan waits for the other transfers before it asks for a new placement.
@@ -184,7 +199,11 @@ async fn a_dead_primary_gets_its_group_another_placement_and_durable_chunks_stay
     plan.handle_placed(placement(0, 2, &[2, 3])).unwrap();
     let sends = steps(&mut plan, now).sends;
     assert_eq!(sends.iter().map(|send| send.request.index.0).collect::<Vec<_>>(), [0, 3, 5]);
-    assert!(sends.iter().all(|send| send.request.placement.epoch == Epoch(2) && send.primary.node != NodeId(1)));
+    assert!(
+        sends
+            .iter()
+            .all(|send| send.request.placement.epoch == Epoch(2) && send.primary.node != NodeId(1))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -206,7 +225,8 @@ async fn a_busy_primary_is_tried_again_later_but_not_for_ever() {
 
     // After one more refusal, the plan asks for a new placement.
     let sends = steps(&mut plan, now).sends;
-    fail(&mut plan, &sends[0], TransferFailure::Call(CallError::Refused(Refusal::Overloaded)), now).unwrap();
+    fail(&mut plan, &sends[0], TransferFailure::Call(CallError::Refused(Refusal::Overloaded)), now)
+        .unwrap();
     let placements = steps(&mut plan, now + PATIENCE.group).placements;
     assert_eq!(placements[0].epoch, Epoch(2));
 }
@@ -257,7 +277,10 @@ async fn a_stuck_group_never_leaves_more_reports_than_one_request_takes() {
             assert!(request.reports.len() <= REPORT_GROUPS_MAX);
             plan.handle_placed(placement(request.group.0, 1, &[1, 2, 3])).unwrap();
         }
-        assert!(plan.groups.values().filter(|group| group.placement.is_some()).count() <= REPORT_GROUPS_MAX);
+        assert!(
+            plan.groups.values().filter(|group| group.placement.is_some()).count()
+                <= REPORT_GROUPS_MAX
+        );
     }
 
     assert_eq!(stuck_chunks, REPORT_GROUPS_MAX);
@@ -267,7 +290,8 @@ async fn a_stuck_group_never_leaves_more_reports_than_one_request_takes() {
 #[tokio::test(start_paused = true)]
 async fn a_placement_that_cannot_be_is_not_believed() {
     // One node is too few for the write quorum.
-    let mut fresh_plan = UploadPlan::new(BlobNumber(1), UploadNonce(2), None, 4, PATIENCE, Arc::default());
+    let mut fresh_plan =
+        UploadPlan::new(BlobNumber(1), UploadNonce(2), None, 4, PATIENCE, Arc::default());
     assert!(fresh_plan.handle_placed(placement(0, 1, &[1])).is_err());
 
     // This plan already has a placement with the same epoch.
@@ -286,8 +310,14 @@ struct SentRequests {
 /// Resumes an upload of `total` chunks and runs it to completion.
 fn resume(resume_state: ResumeState, total: u32) -> SentRequests {
     let resume_state = Arc::new(resume_state);
-    let mut plan =
-        UploadPlan::new(BlobNumber(1), UploadNonce(2), Some(total.into()), 4, PATIENCE, Arc::clone(&resume_state));
+    let mut plan = UploadPlan::new(
+        BlobNumber(1),
+        UploadNonce(2),
+        Some(total.into()),
+        4,
+        PATIENCE,
+        Arc::clone(&resume_state),
+    );
     let mut requests = SentRequests::default();
 
     for index in (0..total).map(ChunkIndex) {
@@ -305,7 +335,8 @@ fn resume(resume_state: ResumeState, total: u32) -> SentRequests {
 
             for request in placements {
                 requests.placements.push((request.group.0, request.epoch));
-                plan.handle_placed(placement(request.group.0, request.epoch.0, &[1, 2, 3])).unwrap();
+                plan.handle_placed(placement(request.group.0, request.epoch.0, &[1, 2, 3]))
+                    .unwrap();
             }
             for send in sends {
                 requests.writes.push((send.request.index.0, send.request.placement.epoch));
@@ -324,8 +355,11 @@ fn resume(resume_state: ResumeState, total: u32) -> SentRequests {
 
 #[tokio::test(start_paused = true)]
 async fn what_an_earlier_run_left_is_not_sent_again_and_what_it_lacks_goes_under_another_epoch() {
-    let mask = |slots: &[u32]| slots.iter().fold(ChunkMask::EMPTY, |mask, slot| mask.union(ChunkMask::of(*slot)));
-    // Groups 0 and 2 are complete, groups 1 and 3 are not, and groups 4 and 5 have no storage nodes yet.
+    let mask = |slots: &[u32]| {
+        slots.iter().fold(ChunkMask::EMPTY, |mask, slot| mask.union(ChunkMask::of(*slot)))
+    };
+    // Groups 0 and 2 are complete, groups 1 and 3 are not, and groups 4 and 5 have no storage nodes
+    // yet.
     let all_but_two: Vec<u32> = (0..16).filter(|slot| ![3, 15].contains(slot)).collect();
     let resume_state = ResumeState::of(4, &[(1, 1, mask(&all_but_two)), (3, 7, mask(&[0, 1, 2]))]);
 
@@ -347,7 +381,8 @@ async fn an_upload_that_is_all_there_asks_for_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_chunk_with_other_bytes_is_sent_again_under_another_epoch() {
     let resume_state = Arc::new(ResumeState::of(2, &[]));
-    let mut plan = UploadPlan::new(BlobNumber(1), UploadNonce(2), Some(32), 4, PATIENCE, resume_state);
+    let mut plan =
+        UploadPlan::new(BlobNumber(1), UploadNonce(2), Some(32), 4, PATIENCE, resume_state);
     for index in (0..32).map(ChunkIndex) {
         if [5, 6].contains(&index.0) {
             plan.handle_differs(index, Epoch(3));
@@ -359,7 +394,10 @@ async fn a_chunk_with_other_bytes_is_sent_again_under_another_epoch() {
     plan.handle_end();
 
     let placements = steps(&mut plan, Instant::now()).placements;
-    assert_eq!(placements.iter().map(|request| (request.group.0, request.epoch.0)).collect::<Vec<_>>(), [(0, 4)]);
+    assert_eq!(
+        placements.iter().map(|request| (request.group.0, request.epoch.0)).collect::<Vec<_>>(),
+        [(0, 4)]
+    );
 
     plan.handle_placed(placement(0, 4, &[1, 2, 3])).unwrap();
     let sends = steps(&mut plan, Instant::now()).sends;
@@ -418,7 +456,8 @@ async fn a_node_that_failed_in_one_group_is_not_met_again_in_the_next() {
     plan.handle_placed(placement(2, 1, &[3, 4, 5])).unwrap();
     assert_eq!((placements[0].group, next_sends.len()), (GroupIndex(2), 2));
 
-    // The transfer of chunk 0 finds that node 1 is dead. Chunk 17 of the next group is being sent to the same node.
+    // The transfer of chunk 0 finds that node 1 is dead. Chunk 17 of the next group is being sent
+    // to the same node.
     let stopped_chunks = fail(&mut plan, &sends[0], TransferFailure::Stalled, now).unwrap();
     assert!(
         stopped_chunks.contains(&ChunkIndex(17)) && !stopped_chunks.contains(&ChunkIndex(16)),

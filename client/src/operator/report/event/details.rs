@@ -97,7 +97,8 @@ pub enum EventDetails {
         /// The key's holder, such as `client alice`.
         holder: String,
     },
-    /// After a recovery, an administrator stopped waiting for the revocation list of a storage node. The kind is `access`.
+    /// After a recovery, an administrator stopped waiting for the revocation list of a storage
+    /// node. The kind is `access`.
     RevocationListSkipped {
         /// The name of the administrator.
         by: String,
@@ -162,7 +163,8 @@ pub enum EventDetails {
         /// The host and the mount point, as reported by the mount.
         label: String,
     },
-    /// A user took, deleted, held or released a snapshot, or set a schedule. The kind is `snapshot`.
+    /// A user took, deleted, held or released a snapshot, or set a schedule. The kind is
+    /// `snapshot`.
     SnapshotsChanged {
         /// The user who made the change.
         by: String,
@@ -171,7 +173,8 @@ pub enum EventDetails {
         /// What was done, in words.
         change: String,
     },
-    /// An operator ran `meta discard-unknown` to discard the chunks of files lost in a recovery. The kind is `recovery`.
+    /// An operator ran `meta discard-unknown` to discard the chunks of files lost in a recovery.
+    /// The kind is `recovery`.
     UnknownChunksDiscarded {
         /// The name in the operator's certificate.
         by: String,
@@ -317,7 +320,8 @@ pub enum EventDetails {
         /// The name in the administrator's certificate.
         by: String,
     },
-    /// An administrator imported the master secret of all access keys after a recovery. The kind is `access`.
+    /// An administrator imported the master secret of all access keys after a recovery. The kind is
+    /// `access`.
     KeySecretImported {
         /// The name in the administrator's certificate.
         by: String,
@@ -365,7 +369,8 @@ pub enum EventDetails {
         /// The name of the new owner.
         owner: String,
     },
-    /// An administrator abandoned a file, version or other reference whose bytes are lost. The kind is `redundancy`.
+    /// An administrator abandoned a file, version or other reference whose bytes are lost. The kind
+    /// is `redundancy`.
     #[serde(rename = "keeper_given_up")]
     ReferenceAbandoned {
         /// The name of the administrator.
@@ -404,10 +409,14 @@ impl From<&Decision> for EventDetails {
         let metadata = |node| NodeName::metadata(node).to_string();
 
         match decision.clone() {
-            Decision::LeaderElected { leader, term } => EventDetails::LeaderElected { leader: metadata(leader), term },
-            Decision::MetadataNodeAdded { by, member } => {
-                EventDetails::MetadataNodeAdded { by, member: metadata(member.node), address: member.address }
+            Decision::LeaderElected { leader, term } => {
+                EventDetails::LeaderElected { leader: metadata(leader), term }
             }
+            Decision::MetadataNodeAdded { by, member } => EventDetails::MetadataNodeAdded {
+                by,
+                member: metadata(member.node),
+                address: member.address,
+            },
             Decision::MetadataNodeRemoved { by, member } => {
                 EventDetails::MetadataNodeRemoved { by, member: metadata(member) }
             }
@@ -436,31 +445,48 @@ impl From<&Decision> for EventDetails {
                 let to = change.to.to_string();
                 EventDetails::HealthChanged { from, to, evidence, silent_ms }
             }
-            Decision::ModeSet { by, mode, .. } => EventDetails::ModeSet { by, mode: mode.to_string() },
-            Decision::DiskFailing { errors, .. } => EventDetails::DiskFailing { disk_errors: errors },
-            Decision::SettingsChanged { by, changes } => {
-                let setting = |SettingChange { key, value }| SettingValue { key: key.setting().name, value };
-                EventDetails::SettingsChanged { by, settings: changes.into_iter().map(setting).collect() }
+            Decision::ModeSet { by, mode, .. } => {
+                EventDetails::ModeSet { by, mode: mode.to_string() }
             }
-            Decision::KeyRevoked { by, key } => EventDetails::KeyRevoked { by, key: key.to_string() },
+            Decision::DiskFailing { errors, .. } => {
+                EventDetails::DiskFailing { disk_errors: errors }
+            }
+            Decision::SettingsChanged { by, changes } => {
+                let setting =
+                    |SettingChange { key, value }| SettingValue { key: key.setting().name, value };
+                EventDetails::SettingsChanged {
+                    by,
+                    settings: changes.into_iter().map(setting).collect(),
+                }
+            }
+            Decision::KeyRevoked { by, key } => {
+                EventDetails::KeyRevoked { by, key: key.to_string() }
+            }
             Decision::KeyAdmitted { by, key, holder } => {
                 EventDetails::KeyAdmitted { by, key: key.to_string(), holder: holder.to_string() }
             }
-            Decision::RevocationListSkipped { by, .. } => EventDetails::RevocationListSkipped { by },
-            Decision::RevocationsReturned { entries, .. } => EventDetails::RevocationsReturned { revocations: entries },
+            Decision::RevocationListSkipped { by, .. } => {
+                EventDetails::RevocationListSkipped { by }
+            }
+            Decision::RevocationsReturned { entries, .. } => {
+                EventDetails::RevocationsReturned { revocations: entries }
+            }
             Decision::RepairBegan { replicas, bytes } => {
                 EventDetails::RepairBegan { missing_copies: replicas, missing_bytes: bytes }
             }
             Decision::RepairStuck { reason, chunks } => {
                 EventDetails::RepairStuck { reason: reason.to_string(), chunks }
             }
-            Decision::RepairEnded { replicas, took } => {
-                EventDetails::RepairEnded { copies_made: replicas, duration_ms: whole_milliseconds(took) }
-            }
+            Decision::RepairEnded { replicas, took } => EventDetails::RepairEnded {
+                copies_made: replicas,
+                duration_ms: whole_milliseconds(took),
+            },
             Decision::RebalanceBegan => EventDetails::RebalanceBegan,
-            Decision::RebalanceEnded { balance } => {
-                EventDetails::RebalanceEnded { state: balance.state.word(), moves: balance.moves, bytes: balance.bytes }
-            }
+            Decision::RebalanceEnded { balance } => EventDetails::RebalanceEnded {
+                state: balance.state.word(),
+                moves: balance.moves,
+                bytes: balance.bytes,
+            },
             Decision::MetadataRecovered { files, history } => {
                 EventDetails::MetadataRecovered { files, history: history.number() }
             }
@@ -469,7 +495,12 @@ impl From<&Decision> for EventDetails {
             }
             Decision::UserAdded { by, user, home } => {
                 let (home, quota) = home.map(|(place, quota)| (place.to_string(), quota)).unzip();
-                EventDetails::UserAdded { by, user, home, quota_bytes: quota.and_then(|quota| quota.bytes) }
+                EventDetails::UserAdded {
+                    by,
+                    user,
+                    home,
+                    quota_bytes: quota.and_then(|quota| quota.bytes),
+                }
             }
             Decision::UserRemoved { by, user } => EventDetails::UserRemoved { by, user },
             Decision::MembershipSet { by, user, group, is_member } => {
@@ -493,7 +524,12 @@ impl From<&Decision> for EventDetails {
                 EventDetails::RedundancySet { by, name: place.to_string(), copies, others }
             }
             Decision::AccessKeyCreated { by, id, user, is_imported } => {
-                EventDetails::AccessKeyCreated { by, access_key_id: id.to_string(), user, imported: is_imported }
+                EventDetails::AccessKeyCreated {
+                    by,
+                    access_key_id: id.to_string(),
+                    user,
+                    imported: is_imported,
+                }
             }
             Decision::AccessKeyRevoked { by, id, user } => {
                 EventDetails::AccessKeyRevoked { by, access_key_id: id.to_string(), user }
@@ -505,37 +541,55 @@ impl From<&Decision> for EventDetails {
                 files,
                 bytes,
             },
-            Decision::ReferenceAbandoned { by, place, role, others } => EventDetails::ReferenceAbandoned {
-                by,
-                name: place.name.map(|name| format!("{name}{}", role.suffix())),
-                others,
-            },
-            Decision::SessionResumed { session, label } => EventDetails::SessionResumed { session: session.0, label },
-            Decision::SnapshotsChanged { by, place, change } => {
-                EventDetails::SnapshotsChanged { by, directory: place.to_string(), change: change.to_string() }
+            Decision::ReferenceAbandoned { by, place, role, others } => {
+                EventDetails::ReferenceAbandoned {
+                    by,
+                    name: place.name.map(|name| format!("{name}{}", role.suffix())),
+                    others,
+                }
             }
+            Decision::SessionResumed { session, label } => {
+                EventDetails::SessionResumed { session: session.0, label }
+            }
+            Decision::SnapshotsChanged { by, place, change } => EventDetails::SnapshotsChanged {
+                by,
+                directory: place.to_string(),
+                change: change.to_string(),
+            },
             Decision::KeySecretExported { by } => EventDetails::KeySecretExported { by },
             Decision::KeySecretImported { by } => EventDetails::KeySecretImported { by },
             Decision::BucketCreated { by, place, owner } => {
                 EventDetails::BucketCreated { by, bucket: place.to_string(), owner }
             }
-            Decision::BucketRemoved { by, place } => EventDetails::BucketRemoved { by, bucket: place.to_string() },
+            Decision::BucketRemoved { by, place } => {
+                EventDetails::BucketRemoved { by, bucket: place.to_string() }
+            }
             Decision::BucketOwnerSet { by, place, owner } => {
                 EventDetails::BucketOwnerSet { by, bucket: place.to_string(), owner }
             }
             Decision::UserChanged { by, user, settings } => {
                 EventDetails::UserChanged { by, user, settings: settings.into() }
             }
-            Decision::BucketLimitSet { by, user, buckets } => EventDetails::BucketLimitSet { by, user, buckets },
-            Decision::Invited { by, invitation, role, uses } => {
-                EventDetails::Invited { by, invitation: invitation.to_string(), role: role.to_string(), uses }
+            Decision::BucketLimitSet { by, user, buckets } => {
+                EventDetails::BucketLimitSet { by, user, buckets }
             }
+            Decision::Invited { by, invitation, role, uses } => EventDetails::Invited {
+                by,
+                invitation: invitation.to_string(),
+                role: role.to_string(),
+                uses,
+            },
             Decision::InvitationRevoked { by, invitation } => {
                 EventDetails::InvitationRevoked { by, invitation: invitation.to_string() }
             }
             Decision::Joined { holder, key, nodes, invitation } => {
                 let invitation = invitation.map(|id| id.to_string());
-                EventDetails::Joined { holder: holder.to_string(), key: key.to_string(), nodes, invitation }
+                EventDetails::Joined {
+                    holder: holder.to_string(),
+                    key: key.to_string(),
+                    nodes,
+                    invitation,
+                }
             }
             Decision::HostRemoved { by, host } => EventDetails::HostRemoved { by, host },
             Decision::IssuerSet { by, key } => EventDetails::IssuerSet { by, key: key.to_string() },

@@ -31,18 +31,31 @@ fn the_way_to_a_grant_shows_as_bare_directories() {
     });
 
     assert_eq!(level(&machine, "alice", ""), Ok(vec![bare.clone()]));
-    assert_eq!(machine.ask("alice", |access| access.find_entry(&by_name("home"))).unwrap().entry, Some(bare));
-    assert_eq!(level(&machine, "alice", "home/"), Ok(vec![ListEntry::Directory(machine.directory("home/alice"))]));
+    assert_eq!(
+        machine.ask("alice", |access| access.find_entry(&by_name("home"))).unwrap().entry,
+        Some(bare)
+    );
+    assert_eq!(
+        level(&machine, "alice", "home/"),
+        Ok(vec![ListEntry::Directory(machine.directory("home/alice"))])
+    );
     assert_eq!(level(&machine, "alice", "home/m"), Ok(vec![]));
 
     for hidden in ["home/mallory", "home/nobody"] {
-        assert_eq!(level(&machine, "alice", &format!("{hidden}/")), denied("alice", Right::List, hidden));
+        assert_eq!(
+            level(&machine, "alice", &format!("{hidden}/")),
+            denied("alice", Right::List, hidden)
+        );
     }
     assert_eq!(level(&machine, "stranger", ""), denied("stranger", Right::List, ""));
 
-    // A mount addresses a name by its parent's id, even if the user sees that parent only as a bare directory.
-    let make =
-        MakeDirectory { path: FilePath::in_directory(id, name("new")), attributes: START.into(), is_exclusive: true };
+    // A mount addresses a name by its parent's id, even if the user sees that parent only as a bare
+    // directory.
+    let make = MakeDirectory {
+        path: FilePath::in_directory(id, name("new")),
+        attributes: START.into(),
+        is_exclusive: true,
+    };
     let result = machine.by("alice", |machine| machine.once(make));
     assert_eq!(result, denied("alice", Right::Write, &format!("#{id}/new")));
 }
@@ -51,7 +64,11 @@ fn the_way_to_a_grant_shows_as_bare_directories() {
 fn the_trash_and_the_uploads_of_several_grants_are_listed_page_by_page() {
     let (mut machine, _) = with_homes();
     for (nonce, directory) in (1..).zip(["a", "b", "c", "home/alice", "home/mallory"]) {
-        machine.share(directory, if ["b", "home/mallory"].contains(&directory) { "mallory" } else { "alice" }, "list");
+        machine.share(
+            directory,
+            if ["b", "home/mallory"].contains(&directory) { "mallory" } else { "alice" },
+            "list",
+        );
         machine.upload(&format!("{directory}/gone"), 0);
         machine.remove(&format!("{directory}/gone"));
         machine.open(nonce, &format!("{directory}/open"));
@@ -59,7 +76,8 @@ fn the_trash_and_the_uploads_of_several_grants_are_listed_page_by_page() {
 
     machine.user = "alice";
     for limit in [1, 99] {
-        let deleted_names: Vec<_> = machine.deleted("", limit).iter().map(|item| item.entry.text()).collect();
+        let deleted_names: Vec<_> =
+            machine.deleted("", limit).iter().map(|item| item.entry.text()).collect();
         assert_eq!(deleted_names, ["a/gone", "c/gone", "home/alice/gone"]);
 
         let mut request = ListUploads { prefix: "".into(), after: None, limit };

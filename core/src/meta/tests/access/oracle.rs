@@ -63,12 +63,16 @@ impl Model {
                 has(&format!("{directory}/"), Right::Manage.into())
             }
             Step::Join(..) => user == ADMIN,
-            Step::Create(directory) | Step::Delete(directory) => has(&format!("{directory}/"), Right::Write.into()),
+            Step::Create(directory) | Step::Delete(directory) => {
+                has(&format!("{directory}/"), Right::Write.into())
+            }
             Step::Move(from, to) => {
                 // Moving a tree that contains grants also needs the manage right at both ends.
-                let is_marked = self.grants.keys().any(|(prefix, _)| prefix.starts_with(&format!("{from}/")));
+                let is_marked =
+                    self.grants.keys().any(|(prefix, _)| prefix.starts_with(&format!("{from}/")));
                 let manage = if is_marked { Right::Manage.into() } else { Rights::NONE };
-                has(from, Right::Read | Right::Write | manage) && has(to, manage | Right::Write.into())
+                has(from, Right::Read | Right::Write | manage)
+                    && has(to, manage | Right::Write.into())
             }
         }
     }
@@ -79,18 +83,24 @@ impl Model {
                 let rights = self.grants.entry((format!("{directory}/"), principal)).or_default();
                 *rights = *rights | added;
             }
-            Step::Revoke(directory, principal) => _ = self.grants.remove(&(format!("{directory}/"), principal)),
+            Step::Revoke(directory, principal) => {
+                _ = self.grants.remove(&(format!("{directory}/"), principal))
+            }
             Step::Join(user, true) => _ = self.team.insert(user),
             Step::Join(user, false) => _ = self.team.remove(user),
             Step::Create(_) | Step::Delete(_) => {}
             Step::Move(from, to) => {
                 // Grants move with their directories.
                 let new_prefix = |prefix: String| {
-                    prefix.strip_prefix(&format!("{from}/")).map(|rest| format!("{to}/{rest}")).unwrap_or(prefix)
+                    prefix
+                        .strip_prefix(&format!("{from}/"))
+                        .map(|rest| format!("{to}/{rest}"))
+                        .unwrap_or(prefix)
                 };
                 let grants = std::mem::take(&mut self.grants).into_iter();
-                self.grants =
-                    grants.map(|((prefix, principal), rights)| ((new_prefix(prefix), principal), rights)).collect();
+                self.grants = grants
+                    .map(|((prefix, principal), rights)| ((new_prefix(prefix), principal), rights))
+                    .collect();
             }
         }
     }
@@ -98,13 +108,17 @@ impl Model {
 
 fn send(machine: &mut Machine, step: &Step) -> Result<(), Refusal> {
     match step.clone() {
-        Step::Grant(directory, principal, rights) => machine.grant(directory, principal, &rights.to_string()).map(drop),
+        Step::Grant(directory, principal, rights) => {
+            machine.grant(directory, principal, &rights.to_string()).map(drop)
+        }
         Step::Revoke(directory, principal) => machine.revoke(directory, principal).map(drop),
         Step::Join(user, is_member) => machine.set_member("team", user, is_member).map(drop),
-        Step::Create(directory) => machine.once(whole(&format!("{directory}/file"), Expect::Any, 0)).map(drop),
-        Step::Delete(directory) => {
-            machine.once(DeleteFile { path: path(&format!("{directory}/file")), expected: None }).map(drop)
+        Step::Create(directory) => {
+            machine.once(whole(&format!("{directory}/file"), Expect::Any, 0)).map(drop)
         }
+        Step::Delete(directory) => machine
+            .once(DeleteFile { path: path(&format!("{directory}/file")), expected: None })
+            .map(drop),
         Step::Move(from, to) => machine.once(move_of(from, to)).map(drop),
     }
 }
@@ -119,8 +133,14 @@ fn check_visibility(machine: &Machine, model: &Model, user: &str) -> Result<(), 
         let leads_to_grant = model.grants_of(user).any(|(prefix, _)| prefix.starts_with(&text));
         let is_visible = !rights.is_empty() || leads_to_grant;
 
-        let by_name = machine.ask(user, |access| access.find_entry(&by_name(text.trim_end_matches('/'))));
-        prop_assert_eq!(by_name.ok().map(|lookup| lookup.rights), is_visible.then_some(rights), "{}", text);
+        let by_name =
+            machine.ask(user, |access| access.find_entry(&by_name(text.trim_end_matches('/'))));
+        prop_assert_eq!(
+            by_name.ok().map(|lookup| lookup.rights),
+            is_visible.then_some(rights),
+            "{}",
+            text
+        );
 
         let by_id = machine.ask(user, |access| access.find_entry(&FileTarget::Inode(id))).unwrap();
         let shows_name = by_id.entry.map(|entry| entry.text() == text.as_str());

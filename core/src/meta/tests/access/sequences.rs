@@ -13,9 +13,11 @@ fn a_guessed_id_is_neither_the_base_nor_the_target_of_a_commit() {
     machine.user = "mallory";
     let own = machine.upload("home/mallory/own", 0);
 
-    for commit in
-        [copy_of(&file, "home/mallory/copy", Expect::Any), copy_range(&file, 0, &own, 0..9), rewrite(&file, 0)]
-    {
+    for commit in [
+        copy_of(&file, "home/mallory/copy", Expect::Any),
+        copy_range(&file, 0, &own, 0..9),
+        rewrite(&file, 0),
+    ] {
         assert_eq!(machine.once(commit), Err(Refusal::NotFound));
     }
 
@@ -61,7 +63,11 @@ fn a_change_between_the_check_and_the_entry_is_not_missed() {
         machine.grant("team", group("team"), "write").unwrap();
         machine.set_member("team", "mallory", true).unwrap();
 
-        let commit = whole_at(FilePath::in_directory(machine.inode("team/work"), name("new")), Expect::Any, 9);
+        let commit = whole_at(
+            FilePath::in_directory(machine.inode("team/work"), name("new")),
+            Expect::Any,
+            9,
+        );
         let entry = machine.by("mallory", |machine| {
             let commit = machine.staged_in("team/work/new", commit);
             machine.entry(machine.key(1).of(commit))
@@ -98,22 +104,32 @@ fn a_reused_name_gives_no_right_on_what_was_deleted_under_it() {
         names.extend(page.files.iter().map(|file| file.entry.text()));
         after = page.next;
         let Some(position) = &after else { break };
-        assert!(!position.windows(3).any(|bytes| bytes == b"pay"), "a position shows no skipped name");
+        assert!(
+            !position.windows(3).any(|bytes| bytes == b"pay"),
+            "a position shows no skipped name"
+        );
     }
     assert_eq!(names, ["hr/a", "hr/z"]);
 
-    let uploads = machine.access().list_uploads(&ListUploads { prefix: "hr/".into(), after: None, limit: 9 });
+    let uploads =
+        machine.access().list_uploads(&ListUploads { prefix: "hr/".into(), after: None, limit: 9 });
     assert_eq!(uploads.unwrap().uploads, []);
     assert_eq!(machine.link(pay.inode, "hr/pay"), Err(Refusal::NotFound));
     assert_eq!(machine.once(copy_of(&pay, "hr/pay", Expect::Any)), Err(Refusal::NotFound));
     assert_eq!(machine.purge("hr/").files, 2);
-    assert_eq!(machine.once(Purge { prefix: "".into(), whole_name: false }), denied("bob", Right::Manage, ""));
+    assert_eq!(
+        machine.once(Purge { prefix: "".into(), whole_name: false }),
+        denied("bob", Right::Manage, "")
+    );
 
     // Access to the deleted file follows the current grants on its old directory.
     machine.user = ADMIN;
     machine.grant("old-hr", user("bob"), "read,write").unwrap();
     machine.revoke("old-hr", user("alice")).unwrap();
-    assert_eq!(machine.ask("alice", |access| access.stat(&FileTarget::Inode(pay.inode))), Err(Refusal::NotFound));
+    assert_eq!(
+        machine.ask("alice", |access| access.stat(&FileTarget::Inode(pay.inode))),
+        Err(Refusal::NotFound)
+    );
     machine.by("bob", |machine| machine.link(pay.inode, "hr/pay")).unwrap();
 }
 
@@ -126,7 +142,8 @@ fn a_purge_passes_over_a_limited_number_of_foreign_items() {
     }
 
     machine.share("hr", "bob", "all");
-    let result = machine.by("bob", |machine| machine.once(Purge { prefix: "hr/".into(), whole_name: false }));
+    let result = machine
+        .by("bob", |machine| machine.once(Purge { prefix: "hr/".into(), whole_name: false }));
     assert_eq!(result, denied("bob", Right::Manage, "hr/"));
 }
 
@@ -138,7 +155,8 @@ fn uploads_and_kept_results_belong_to_their_user() {
     let (mut machine, _) = with_homes();
     machine.grant("home/alice", user("mallory"), "list,read,write").unwrap();
     let request = CreateBlob { size_hint: Some(9), ..create_request(1, "home/alice/new") };
-    let blob = machine.by("alice", |machine| machine.create(request.clone(), &[1, 2, 3])).unwrap().blob;
+    let blob =
+        machine.by("alice", |machine| machine.create(request.clone(), &[1, 2, 3])).unwrap().blob;
     let result = machine.by("alice", |machine| machine.delete(7, "home/alice/pay")).unwrap();
 
     machine.user = "mallory";
@@ -147,7 +165,10 @@ fn uploads_and_kept_results_belong_to_their_user() {
     // Mallory cannot use alice's upload even if she knows its nonce.
     assert_eq!(machine.resume(resume_request(1, "home/alice/new", 9)), Err(Refusal::UploadGone));
     assert_eq!(machine.create(request, &[1, 2, 3]), Err(Refusal::UploadGone));
-    assert_eq!(machine.allocate(allocate_request(blob, 1, 0, 2), &[1, 2, 3]), Err(Refusal::UploadGone));
+    assert_eq!(
+        machine.allocate(allocate_request(blob, 1, 0, 2), &[1, 2, 3]),
+        Err(Refusal::UploadGone)
+    );
     let upload = finished(blob, 1, 9, vec![report(0, 1, vec![chunk(0, 9, 0, &[1, 2])])]);
     assert_eq!(machine.commit(upload), Err(Refusal::UploadGone));
     let abort_result = machine.apply(AbortUpload { blob, nonce: None });
@@ -155,10 +176,17 @@ fn uploads_and_kept_results_belong_to_their_user() {
     assert_eq!(machine.delete(7, "home/alice/pay"), Err(Refusal::Malformed));
 
     machine.user = "alice";
-    assert!(matches!(machine.resume(resume_request(3, "home/alice/new", 9)), Ok(FoundUpload::Resumed(_))));
+    assert!(matches!(
+        machine.resume(resume_request(3, "home/alice/new", 9)),
+        Ok(FoundUpload::Resumed(_))
+    ));
 
     machine.revoke("home/alice", user("alice")).unwrap();
-    assert_eq!(machine.delete(7, "home/alice/pay"), Ok(result), "a retry gets the result of what was allowed");
+    assert_eq!(
+        machine.delete(7, "home/alice/pay"),
+        Ok(result),
+        "a retry gets the result of what was allowed"
+    );
     let allocation = machine.allocate(allocate_request(blob, 3, 0, 2), &[1, 2, 3]);
     assert!(matches!(allocation, Err(Refusal::AccessDenied { .. })), "{allocation:?}");
 }
@@ -177,12 +205,20 @@ fn a_part_of_a_blob_is_not_shared_with_another_marked_directory() {
     machine.once(copy_of(&file, "public/whole", Expect::Any)).unwrap();
 
     let punched_file = machine.send(punch(&file, 10..20)).unwrap();
-    assert_eq!(machine.once(copy_of(&punched_file, "public/copy", Expect::Any)), Err(Refusal::CrossesMark));
+    assert_eq!(
+        machine.once(copy_of(&punched_file, "public/copy", Expect::Any)),
+        Err(Refusal::CrossesMark)
+    );
     machine.once(copy_of(&punched_file, "home/alice/copy", Expect::Any)).unwrap();
 
     // The client falls back to uploading the bytes, and takes only the attributes from the source.
-    let ranges = vec![EditedRange::uploaded((0..10).into()), EditedRange::hole((10..punched_file.size).into())];
-    let copy = machine.send(Commit { ranges, ..copy_of(&punched_file, "public/copy", Expect::Any) }).unwrap();
+    let ranges = vec![
+        EditedRange::uploaded((0..10).into()),
+        EditedRange::hole((10..punched_file.size).into()),
+    ];
+    let copy = machine
+        .send(Commit { ranges, ..copy_of(&punched_file, "public/copy", Expect::Any) })
+        .unwrap();
     assert_eq!(machine.locate_in(copy.inode, file.blob.unwrap()), Err(Refusal::NotFound));
 }
 
@@ -193,7 +229,10 @@ fn only_a_manager_of_the_parents_moves_replaces_or_removes_a_marked_directory() 
     machine.share("team", "mallory", "list,read,write");
     machine.share("team/empty", "alice", "read");
     machine.make_directory(1, "team/limited").unwrap();
-    let quota = |text| SetQuota { target: by_name(text), change: Quota { bytes: Some(1), files: None }.into() };
+    let quota = |text| SetQuota {
+        target: by_name(text),
+        change: Quota { bytes: Some(1), files: None }.into(),
+    };
     machine.once(quota("team/limited")).unwrap();
 
     machine.user = "mallory";
@@ -203,13 +242,16 @@ fn only_a_manager_of_the_parents_moves_replaces_or_removes_a_marked_directory() 
 
     let denial = denied("mallory", Right::Manage, "team");
     assert_eq!(machine.once(move_of("home/mallory/outer", "team/outer")).map(drop), denial);
-    let exchange = ExchangeNames { paths: [path("team/other"), path("home/mallory/outer")], expected: None };
+    let exchange =
+        ExchangeNames { paths: [path("team/other"), path("home/mallory/outer")], expected: None };
     assert_eq!(machine.once(exchange).map(drop), denial);
 
     for marked in ["team/empty", "team/limited"] {
         assert_eq!(machine.once(move_of(marked, "home/mallory/taken")).map(drop), denial);
         assert_eq!(
-            machine.once(MoveName { replaces: true, ..move_of("home/mallory/plain", marked) }).map(drop),
+            machine
+                .once(MoveName { replaces: true, ..move_of("home/mallory/plain", marked) })
+                .map(drop),
             denial
         );
         assert_eq!(machine.remove_directory(4, marked, false), denial);
@@ -222,8 +264,12 @@ fn only_a_manager_of_the_parents_moves_replaces_or_removes_a_marked_directory() 
     machine.link(marked_inode, "home/mallory/door").unwrap();
     machine.once(move_of("home/mallory/plain", "team/plain")).unwrap();
 
-    assert_eq!(machine.once(quota("home/mallory")).map(drop), denied("mallory", Right::Manage, "home"));
-    let by_id = SetQuota { target: FileTarget::Inode(machine.inode("home/mallory")), ..quota("home") };
+    assert_eq!(
+        machine.once(quota("home/mallory")).map(drop),
+        denied("mallory", Right::Manage, "home")
+    );
+    let by_id =
+        SetQuota { target: FileTarget::Inode(machine.inode("home/mallory")), ..quota("home") };
     assert!(matches!(machine.once(by_id), Err(Refusal::AccessDenied { right: Right::Manage, .. })));
     machine.once(quota("home/mallory/door")).unwrap();
 }

@@ -22,12 +22,19 @@ struct UserSession {
 impl Machine {
     /// Opens a new session as `user`.
     fn session_of(&mut self, user: &'static str) -> UserSession {
-        let id = self.by(user, |machine| machine.once(OpenSession { label: String::new() })).unwrap();
+        let id =
+            self.by(user, |machine| machine.once(OpenSession { label: String::new() })).unwrap();
         UserSession { user, id }
     }
 
     /// Locks each of a file's first `count` bytes separately. Returns false on a conflict.
-    fn lock(&mut self, session: UserSession, inode: InodeId, mode: LockMode, count: usize) -> Result<bool, Refusal> {
+    fn lock(
+        &mut self,
+        session: UserSession,
+        inode: InodeId,
+        mode: LockMode,
+        count: usize,
+    ) -> Result<bool, Refusal> {
         let lock = |at| Lock { kind: LockKind::Record, mode, range: at..at + 1, process: 1 };
         let number = self.log.len() as u64;
         let locks = Some((0..count as u64).map(lock).collect());
@@ -53,12 +60,17 @@ impl Machine {
 fn a_reader_leaves_locks_of_a_file_to_others_however_many_sessions_it_has() {
     let (mut machine, file) = with_homes();
     machine.grant("home/alice", user("mallory"), "read").unwrap();
-    let [first, second, alice] = ["mallory", "mallory", "alice"].map(|user| machine.session_of(user));
+    let [first, second, alice] =
+        ["mallory", "mallory", "alice"].map(|user| machine.session_of(user));
 
     assert_eq!(machine.lock(first, file.inode, Shared, FILE_LOCKS_MAX / 2), Ok(true));
     assert_eq!(machine.lock(second, file.inode, Shared, 0), Err(Refusal::TooManyLocks));
     assert_eq!(machine.lock(alice, file.inode, Shared, FILE_LOCKS_MAX / 4), Ok(true));
-    assert_eq!(machine.lock(first, file.inode, Shared, FILE_LOCKS_MAX / 2 - 1), Ok(true), "releasing always works");
+    assert_eq!(
+        machine.lock(first, file.inode, Shared, FILE_LOCKS_MAX / 2 - 1),
+        Ok(true),
+        "releasing always works"
+    );
 }
 
 #[test]
@@ -69,7 +81,10 @@ fn a_user_without_a_grant_cannot_fill_the_metadata_with_locks() {
     machine.set_allotment("eve", Resource::Locks, USER_LOCKS_MAX - 5);
 
     assert_eq!(machine.lock(session, ids.start, Exclusive, 5), Ok(true));
-    assert_eq!(machine.lock(session, InodeId(ids.start.0 + 1), Exclusive, 0), Err(Refusal::TooManyLocks));
+    assert_eq!(
+        machine.lock(session, InodeId(ids.start.0 + 1), Exclusive, 0),
+        Err(Refusal::TooManyLocks)
+    );
 }
 
 #[test]
@@ -85,7 +100,9 @@ fn a_lock_ends_with_its_right_and_its_session_cannot_go_on_as_if_it_had_it() {
 
     let directory = directory("home/alice");
     let removed = Right::Write.into();
-    machine.once(ChangeGrant { directory, principal: user("mallory"), added: Rights::NONE, removed }).unwrap();
+    machine
+        .once(ChangeGrant { directory, principal: user("mallory"), added: Rights::NONE, removed })
+        .unwrap();
     let forbidden = machine.forbidden_claims();
     assert_eq!(forbidden.claims, [(mallory.id, file.inode)]);
 
@@ -100,10 +117,14 @@ fn a_lock_ends_with_its_right_and_its_session_cannot_go_on_as_if_it_had_it() {
     assert_eq!(machine.lock(alice, file.inode, Exclusive, 1), Ok(true));
     machine.grant("home/alice", user("mallory"), "write").unwrap();
     let truncate = |machine: &mut Machine, file| {
-        let key = RequestKey { session: Some(mallory.id), ..machine.key(machine.log.len() as u128) };
+        let key =
+            RequestKey { session: Some(mallory.id), ..machine.key(machine.log.len() as u128) };
         machine.by("mallory", |machine| machine.apply(key.of(rewrite(file, 0)))).map(drop)
     };
-    assert_eq!([truncate(&mut machine, &file), truncate(&mut machine, &own)], [Err(Refusal::LockLost), Ok(())]);
+    assert_eq!(
+        [truncate(&mut machine, &file), truncate(&mut machine, &own)],
+        [Err(Refusal::LockLost), Ok(())]
+    );
     assert_eq!(machine.lock(mallory, file.inode, Exclusive, 1), Err(Refusal::LockLost));
     machine.clone().apply(EndSession { session: mallory.id }).unwrap();
 
@@ -143,7 +164,11 @@ fn deep_grants_of_one_user_do_not_hide_those_of_others() {
         machine.by("mallory", |machine| machine.share(&deep, "alice", "list"));
         machine.share(&format!("mallory/moved-{number}"), "alice", "list");
         let deep = format!("mallory/-{number}{}", "/d".repeat(DEPTH_MAX - 2));
-        machine.by("mallory", |machine| machine.once(move_of(&format!("mallory/moved-{number}"), &deep))).unwrap();
+        machine
+            .by("mallory", |machine| {
+                machine.once(move_of(&format!("mallory/moved-{number}"), &deep))
+            })
+            .unwrap();
     }
 
     machine.by("zoe", |machine| machine.share("zoe/shared", "alice", "list"));
@@ -152,22 +177,28 @@ fn deep_grants_of_one_user_do_not_hide_those_of_others() {
 
     let root = ListLevel { start: InodeId::ROOT, prefix: "".into(), after: None, limit: 10 };
     let entries = machine.ask("alice", |access| access.list_level(&root)).unwrap().entries;
-    assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.text().to_string())), ["mallory/", "public/", "zoe/"]);
+    assert_eq!(
+        Vec::from_iter(entries.iter().map(|entry| entry.text().to_string())),
+        ["mallory/", "public/", "zoe/"]
+    );
 }
 
 #[test]
 fn a_flood_of_large_results_does_not_push_out_young_ones() {
     let (mut machine, _) = with_homes();
     let create_long_name = |machine: &mut Machine, user| {
-        let text = format!("home/{user}/{}{}", machine.log.len(), format!("/{:x<200}", "").repeat(4));
+        let text =
+            format!("home/{user}/{}{}", machine.log.len(), format!("/{:x<200}", "").repeat(4));
         machine.by(user, |machine| machine.once(whole(&text, Expect::Any, 0))).map(drop)
     };
     create_long_name(&mut machine, "mallory").unwrap();
 
     // Pretend that the result table is full, and that mallory has exceeded her share of it.
     machine.set_allotment("mallory", Resource::LargeResultBytes, LARGE_RESULT_BYTES_ALLOWED + 1);
-    let full_counters =
-        inspect::Counters { request_bytes: REQUESTS_KEPT_BYTES_MAX, ..counters(&machine.state).unwrap() };
+    let full_counters = inspect::Counters {
+        request_bytes: REQUESTS_KEPT_BYTES_MAX,
+        ..counters(&machine.state).unwrap()
+    };
     machine.tamper(|state| COUNTERS.put(state, (), &full_counters));
     assert_eq!(create_long_name(&mut machine, "mallory"), Err(Refusal::Overloaded));
     assert_eq!(create_long_name(&mut machine.clone(), "alice"), Ok(()));

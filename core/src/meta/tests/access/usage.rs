@@ -10,14 +10,20 @@ fn usage_and_quotas_are_shown_only_to_those_who_may_list() {
     machine.set_quota("home/alice", bytes(100));
     let directory = machine.inode("home/alice");
 
-    let show_usage = |user| machine.ask(user, |access| access.show_usage(&ShowUsage { target: by_name("home/alice") }));
+    let show_usage = |user| {
+        machine.ask(user, |access| access.show_usage(&ShowUsage { target: by_name("home/alice") }))
+    };
     assert_eq!(show_usage("alice").unwrap().quotas[0].directory, NameBytes::from("home/alice"));
     assert_eq!(show_usage("mallory"), denied("mallory", Right::List, "home/alice"));
 
-    let list_usage =
-        |user, directory| machine.ask(user, |access| access.list_usage(&ListUsage { directory, after: None }));
+    let list_usage = |user, directory| {
+        machine.ask(user, |access| access.list_usage(&ListUsage { directory, after: None }))
+    };
     assert_eq!(list_usage("mallory", directory), Err(Refusal::NotFound));
-    assert!(matches!(list_usage("mallory", machine.inode("home")), Err(Refusal::AccessDenied { .. })));
+    assert!(matches!(
+        list_usage("mallory", machine.inode("home")),
+        Err(Refusal::AccessDenied { .. })
+    ));
 
     let visible_quotas = |user| {
         let answers = machine.ask(user, |access| {
@@ -25,7 +31,10 @@ fn usage_and_quotas_are_shown_only_to_those_who_may_list() {
         });
         answers.map(|(page, limits)| (page.quotas.len(), limits.is_some()))
     };
-    assert_eq!([visible_quotas("alice"), visible_quotas("mallory")], [Ok((1, true)), Ok((0, false))]);
+    assert_eq!(
+        [visible_quotas("alice"), visible_quotas("mallory")],
+        [Ok((1, true)), Ok((0, false))]
+    );
     assert_eq!(
         machine.ask("alice", |access| access.check_usage(&CheckUsage { from: None })),
         Err(Refusal::NotPermitted)
@@ -42,21 +51,35 @@ fn a_full_quota_does_not_name_a_directory_that_the_writer_may_not_list() {
     let directory = machine.inode("inbox/secret");
     let target = "home/mallory/large";
     let hidden_name = NameBytes::from(&FileName::of_nameless(directory));
-    let upload_request = |target, size| CreateBlob { target, size_hint: Some(size), ..replace_request(99, "unused") };
+    let upload_request = |target, size| CreateBlob {
+        target,
+        size_hint: Some(size),
+        ..replace_request(99, "unused")
+    };
     let directory_in_refusal = |machine: &mut Machine, request: CreateBlob| {
         let target = request.target.clone();
         let size = request.size_hint.unwrap() as u32;
         let small = PrepareBlob { target, chunk_size: request.chunk_size, replication: None, size };
-        let early_excess = excess(machine.ask("mallory", |access| access.preparation_state(&small)));
-        assert_eq!(excess(machine.by("mallory", |machine| machine.create(request, &[1, 2, 3]))), early_excess);
+        let early_excess =
+            excess(machine.ask("mallory", |access| access.preparation_state(&small)));
+        assert_eq!(
+            excess(machine.by("mallory", |machine| machine.create(request, &[1, 2, 3]))),
+            early_excess
+        );
         early_excess.directory
     };
 
-    assert_eq!(directory_in_refusal(&mut machine, upload_request(UploadTarget::Nameless(directory), 2)), hidden_name);
+    assert_eq!(
+        directory_in_refusal(&mut machine, upload_request(UploadTarget::Nameless(directory), 2)),
+        hidden_name
+    );
 
     // The refusal may name `home`, because that directory leads to mallory's own grant.
     assert_eq!(
-        directory_in_refusal(&mut machine, upload_request(UploadTarget::Create(path(target)), 2000)),
+        directory_in_refusal(
+            &mut machine,
+            upload_request(UploadTarget::Create(path(target)), 2000)
+        ),
         NameBytes::from("home")
     );
 }

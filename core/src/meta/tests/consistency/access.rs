@@ -22,19 +22,22 @@ fn check_grants(records: &[StateRecord]) {
     let mut by_author = BTreeMap::new();
     let mut expected_by_author = BTreeMap::new();
     let mut marked_directories = BTreeSet::new();
-    let has_grants = |record: &InodeRecord| record.directory().is_some_and(|state| state.marks.has_grants);
+    let has_grants =
+        |record: &InodeRecord| record.directory().is_some_and(|state| state.marks.has_grants);
 
     for record in records {
         match record {
-            StateRecord::Grants(id, row) => {
-                grants.extend(row.0.iter().map(|(grantee, rights)| ((grantee.clone(), *id), *rights)))
-            }
+            StateRecord::Grants(id, row) => grants
+                .extend(row.0.iter().map(|(grantee, rights)| ((grantee.clone(), *id), *rights))),
             StateRecord::GrantedTo((grantee, id), grant) => {
-                expected_by_author.insert((grantee.clone(), grant.author.clone(), *id), grant.rights);
+                expected_by_author
+                    .insert((grantee.clone(), grant.author.clone(), *id), grant.rights);
                 by_grantee.insert((grantee.clone(), *id), grant.rights);
             }
             StateRecord::GrantedBy(key, rights) => by_author.extend([(key.clone(), *rights)]),
-            StateRecord::Inode(id, record) if has_grants(record) => marked_directories.extend([*id]),
+            StateRecord::Inode(id, record) if has_grants(record) => {
+                marked_directories.extend([*id])
+            }
             _ => {}
         }
     }
@@ -78,11 +81,15 @@ fn check_allotments(records: &[StateRecord]) {
             StateRecord::ExpiredSession(_, session) => {
                 count(session.record.user, Resource::ExpiredLocks, session.record.locks);
             }
-            StateRecord::InodeReservation((user, _), _) => count(user, Resource::InodeReservations, 1),
+            StateRecord::InodeReservation((user, _), _) => {
+                count(user, Resource::InodeReservations, 1)
+            }
             StateRecord::Upload(_, upload) => {
                 count(upload.user, Resource::UnreportedBytes, upload.charge.unreported_bytes)
             }
-            StateRecord::Change(_, change) => count(change.user, Resource::DisplacedBytes, change.unused_bytes),
+            StateRecord::Change(_, change) => {
+                count(change.user, Resource::DisplacedBytes, change.unused_bytes)
+            }
             StateRecord::Request(_, result) => {
                 let bytes = RESULT_OVERHEAD_BYTES + encoding::size(&result) as u64;
                 if bytes > SMALL_RESULT_BYTES_MAX {

@@ -46,19 +46,27 @@ impl ObjectRows {
                 match row.item {
                     KeptItem::File(id) => {
                         self.kept.push(id);
-                        let version = if row.is_null { ObjectVersion::Null } else { ObjectVersion::Id(number) };
+                        let version = if row.is_null {
+                            ObjectVersion::Null
+                        } else {
+                            ObjectVersion::Id(number)
+                        };
                         self.roles.insert(id, ReferenceRole::OlderVersion(version));
                     }
                     KeptItem::Marker { marked, .. } => self.charged.push(marked),
                 }
             }
-            StateRecord::NullVersion((bucket, key), number) => self.indexed_nulls.push((bucket, key, number)),
+            StateRecord::NullVersion((bucket, key), number) => {
+                self.indexed_nulls.push((bucket, key, number))
+            }
             StateRecord::Multipart((bucket, _, id), record) => {
                 assert!(self.buckets.contains_key(&bucket));
                 self.uploads.insert(id);
                 self.charged.push(record.marked);
             }
-            StateRecord::EndedMultipart(_, id) => assert!(self.uploads.insert(id) && self.ended.insert(id)),
+            StateRecord::EndedMultipart(_, id) => {
+                assert!(self.uploads.insert(id) && self.ended.insert(id))
+            }
             StateRecord::Part((upload, number), id) => {
                 self.roles.insert(id, ReferenceRole::Part(upload, number as u16));
                 self.with_parts.insert(upload);
@@ -81,7 +89,8 @@ impl Tables {
         // Each older version and each part has exactly one row.
         let mut kept_inodes = self.objects.kept.clone();
         kept_inodes.sort();
-        let files = self.inodes.iter().filter(|(_, file)| matches!(file.place, InodePlace::Kept(_)));
+        let files =
+            self.inodes.iter().filter(|(_, file)| matches!(file.place, InodePlace::Kept(_)));
         assert_eq!(kept_inodes, Vec::from_iter(files.map(|(id, _)| *id)));
         assert_eq!(rows.nulls, rows.indexed_nulls);
         assert!(rows.with_parts.is_subset(&rows.uploads), "parts that nothing frees");
@@ -89,21 +98,31 @@ impl Tables {
         // Rows that describe a version must not outlive it.
         let current_versions = self.inodes.values().filter_map(InodeRecord::version);
         let old_versions = self.old_versions.values().map(|old| &old.version);
-        let versions = current_versions.chain(old_versions).map(|version| version.created).collect();
+        let versions =
+            current_versions.chain(old_versions).map(|version| version.created).collect();
         assert!(rows.made_of_parts.is_subset(&versions) && rows.given_up.is_subset(&versions));
 
-        assert!(rows.indexed.iter().all(|(id, role)| rows.roles.get(id) == Some(role)), "wrong rows in the index");
+        assert!(
+            rows.indexed.iter().all(|(id, role)| rows.roles.get(id) == Some(role)),
+            "wrong rows in the index"
+        );
         // The index may omit the parts of an ended upload, because they are never looked up.
-        let is_open =
-            |role: &ReferenceRole| !matches!(role, ReferenceRole::Part(upload, _) if rows.ended.contains(upload));
-        let is_complete = rows.roles.iter().all(|(id, role)| rows.indexed.contains_key(id) || !is_open(role));
-        assert!(is_complete || rows.is_indexing || !level.has(Behaviour::IndexesReferences), "the index lacks rows");
+        let is_open = |role: &ReferenceRole| !matches!(role, ReferenceRole::Part(upload, _) if rows.ended.contains(upload));
+        let is_complete =
+            rows.roles.iter().all(|(id, role)| rows.indexed.contains_key(id) || !is_open(role));
+        assert!(
+            is_complete || rows.is_indexing || !level.has(Behaviour::IndexesReferences),
+            "the index lacks rows"
+        );
 
-        let bucket_directories =
-            self.inodes.iter().filter(|(_, inode)| inode.directory().is_some_and(|state| state.marks.is_bucket));
+        let bucket_directories = self
+            .inodes
+            .iter()
+            .filter(|(_, inode)| inode.directory().is_some_and(|state| state.marks.is_bucket));
         assert!(bucket_directories.map(|(id, _)| id).eq(rows.buckets.keys()));
         assert_eq!(rows.owned, 2 * rows.buckets.len());
-        let versioned_buckets = rows.buckets.values().filter(|bucket| bucket.versioning != Versioning::Off);
+        let versioned_buckets =
+            rows.buckets.values().filter(|bucket| bucket.versioning != Versioning::Off);
         assert_eq!(self.counters.versioned_buckets, versioned_buckets.count() as u64);
     }
 }

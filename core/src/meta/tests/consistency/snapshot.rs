@@ -11,7 +11,8 @@ pub fn check(records: &[StateRecord]) {
     check_snapshot_bytes(records);
 }
 
-/// Checks that the roots list exactly the existing snapshots, and that each past row has a snapshot.
+/// Checks that the roots list exactly the existing snapshots, and that each past row has a
+/// snapshot.
 fn check_roots(records: &[StateRecord]) {
     let mut roots = BTreeSet::new();
     let mut marked_directories = BTreeSet::new();
@@ -36,14 +37,22 @@ fn check_roots(records: &[StateRecord]) {
             StateRecord::Root(root, record) => {
                 roots.insert(*root);
                 mirrors += u64::from(record.mirror.is_some());
-                checkpoints.extend(record.target().and_then(|target| Some((*root, target.checkpoint?.number))));
+                checkpoints.extend(
+                    record.target().and_then(|target| Some((*root, target.checkpoint?.number))),
+                );
                 listed_snapshots.extend(record.snapshots.iter().map(|number| (*root, *number)));
             }
-            StateRecord::Inode(id, record) if past::is_root(record) => marked_directories.extend([*id]),
+            StateRecord::Inode(id, record) if past::is_root(record) => {
+                marked_directories.extend([*id])
+            }
             StateRecord::Snapshot(number, info) => snapshots.extend([(info.root, *number)]),
-            StateRecord::SnapshotName((root, _), number) => named_snapshots.extend([(*root, *number)]),
+            StateRecord::SnapshotName((root, _), number) => {
+                named_snapshots.extend([(*root, *number)])
+            }
             StateRecord::DeletedSnapshot(key, ()) => deleted_snapshots.extend([*key]),
-            StateRecord::Past((_, root, number), _) => snapshots_with_rows.extend([(*root, *number)]),
+            StateRecord::Past((_, root, number), _) => {
+                snapshots_with_rows.extend([(*root, *number)])
+            }
             StateRecord::PastGivenUp((root, _), ()) => assert!(roots.contains(root)),
             _ => {}
         }
@@ -74,7 +83,9 @@ fn check_past_indexes(records: &[StateRecord]) {
     for record in records {
         match record.clone() {
             StateRecord::Past((key, root, number), row) => {
-                expected_by_blob.extend(past::kept_blob(&key, &row).map(|blob| (blob, root, row.owner, number)));
+                expected_by_blob.extend(
+                    past::kept_blob(&key, &row).map(|blob| (blob, root, row.owner, number)),
+                );
                 rows.insert((root, number, key));
             }
             StateRecord::PastBy(key, ()) => by_snapshot.extend([key]),
@@ -104,7 +115,9 @@ fn check_snapshot_bytes(records: &[StateRecord]) {
         match record {
             StateRecord::Counters((), counters) => total_bytes = *counters.snapshot_bytes,
             StateRecord::PastBytes(root, sum) => bytes_by_root.extend([(*root, *sum)]),
-            StateRecord::PastUse((blob, root, ..), ()) => snapshot_references.extend([(*blob, *root)]),
+            StateRecord::PastUse((blob, root, ..), ()) => {
+                snapshot_references.extend([(*blob, *root)])
+            }
             StateRecord::Use((blob, ..), ()) => blobs_of_files.extend([*blob]),
             StateRecord::Blob(number, blob) => {
                 if let Some(length) = blob.length() {

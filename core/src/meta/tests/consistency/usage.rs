@@ -15,7 +15,12 @@ pub struct Sums {
 
 impl Sums {
     /// Charges one file of `bytes` to each marked directory. `part` selects the kind of charge.
-    fn charge(&mut self, marked: &MarkedDirectories, bytes: u64, part: fn(&mut Charges) -> &mut Amount) {
+    fn charge(
+        &mut self,
+        marked: &MarkedDirectories,
+        bytes: u64,
+        part: fn(&mut Charges) -> &mut Amount,
+    ) {
         for directory in &marked.0 {
             *part(self.charges.entry(*directory).or_default()) += Amount::file(bytes);
         }
@@ -30,10 +35,20 @@ impl Tables {
         self.add_trash(&mut sums);
         self.add_uploads(&mut sums);
         assert_eq!(self.sums, sums);
-        assert!(sums.trash_below.keys().all(|(directory, number)| self.first_trash[directory] <= *number));
+        assert!(
+            sums.trash_below
+                .keys()
+                .all(|(directory, number)| self.first_trash[directory] <= *number)
+        );
 
-        let directories = || self.inodes.iter().filter_map(|(id, record)| Some((id, record.directory()?)));
-        assert!(directories().filter(|(_, state)| state.marks.has_quota).map(|(id, _)| id).eq(self.quotas.keys()));
+        let directories =
+            || self.inodes.iter().filter_map(|(id, record)| Some((id, record.directory()?)));
+        assert!(
+            directories()
+                .filter(|(_, state)| state.marks.has_quota)
+                .map(|(id, _)| id)
+                .eq(self.quotas.keys())
+        );
         assert!(directories().all(|(_, state)| state.is_kept || !state.marks.any()));
     }
 
@@ -46,7 +61,9 @@ impl Tables {
                 usage.files = 1;
                 usage.linked = (record.links() > 1).into();
                 // A file with several names counts its bytes only at the first name.
-                if record.first_link() == Some(&Link { directory: *directory, component: component.clone() }) {
+                if record.first_link()
+                    == Some(&Link { directory: *directory, component: component.clone() })
+                {
                     usage.bytes = version.size.into();
                     usage.stored_bytes = version.totals().stored_bytes.into();
                     *usage.unused_bytes = version.totals().unused_bytes.unwrap_or(0).into();
@@ -57,7 +74,9 @@ impl Tables {
                 sums.subdirectories.insert((*directory, target.inode()));
             }
 
-            let parent = |directory: &InodeId| self.inodes[directory].first_link().map(|link| link.directory);
+            let parent = |directory: &InodeId| {
+                self.inodes[directory].first_link().map(|link| link.directory)
+            };
             for ancestor in std::iter::successors(Some(*directory), parent) {
                 *sums.trees.entry(ancestor).or_default() += usage;
             }
@@ -69,18 +88,24 @@ impl Tables {
         for (key, record) in &self.trash {
             let bytes = match record.item {
                 TrashItem::Entry(target) => {
-                    let removed_inode =
-                        self.inodes.get(&target.inode()).filter(|inode| inode.place == InodePlace::Trash(*key));
+                    let removed_inode = self
+                        .inodes
+                        .get(&target.inode())
+                        .filter(|inode| inode.place == InodePlace::Trash(*key));
                     removed_inode.map_or(0, InodeRecord::stored_bytes)
                 }
-                TrashItem::Version(id) => self.old_versions[&(id.inode, id.created)].version.totals().stored_bytes,
+                TrashItem::Version(id) => {
+                    self.old_versions[&(id.inode, id.created)].version.totals().stored_bytes
+                }
                 TrashItem::Change(_) => 0,
             };
             assert_eq!(record.stored_bytes, bytes, "{key:?}");
 
             if key.retention < Retention::Purged {
                 sums.charge(&record.marked, bytes, |charges| &mut charges.trash);
-                sums.trash_below.extend(record.marked.0.iter().map(|directory| ((*directory, key.number), *key)));
+                sums.trash_below.extend(
+                    record.marked.0.iter().map(|directory| ((*directory, key.number), *key)),
+                );
             } else {
                 sums.charge(&record.marked, bytes, |charges| &mut charges.purged);
             }
@@ -97,7 +122,8 @@ impl Tables {
 
         for (directory, quota) in &self.quotas {
             let trash = sums.charges.get(directory).copied().unwrap_or_default().trash;
-            let exceeds = |limit: Option<u64>, sum: i128| limit.is_some_and(|limit| sum > limit.into());
+            let exceeds =
+                |limit: Option<u64>, sum: i128| limit.is_some_and(|limit| sum > limit.into());
             if exceeds(quota.bytes, trash.bytes) || exceeds(quota.files, trash.files) {
                 sums.excess_trash.insert(*directory);
             }
@@ -108,19 +134,27 @@ impl Tables {
     fn add_uploads(&self, sums: &mut Sums) {
         for upload in self.uploads.values() {
             let blob = &self.blobs[&upload.blob];
-            let BlobState::Open(open) = &blob.state else { panic!("blob {} is not open", upload.blob) };
+            let BlobState::Open(open) = &blob.state else {
+                panic!("blob {} is not open", upload.blob)
+            };
             let chunk_bytes = u64::from(blob.chunk_size.bytes());
             let full_chunks = open.reported - u64::from(open.short.is_some());
-            let reported_bytes = full_chunks * chunk_bytes + open.short.map_or(0, |short| u64::from(short.length));
+            let reported_bytes =
+                full_chunks * chunk_bytes + open.short.map_or(0, |short| u64::from(short.length));
             let UploadCharge { reserved_bytes, unreported_bytes, .. } = upload.charge;
 
-            // Check only bounds, because storage nodes may have reported chunks since the last charge.
+            // Check only bounds, because storage nodes may have reported chunks since the last
+            // charge.
             let announced_bytes = upload.size_hint.unwrap_or(0);
             let placed_bytes = u64::from(open.groups) * 16 * chunk_bytes;
-            assert!((announced_bytes..=reported_bytes.max(announced_bytes)).contains(&reserved_bytes), "{upload:?}");
+            assert!(
+                (announced_bytes..=reported_bytes.max(announced_bytes)).contains(&reserved_bytes),
+                "{upload:?}"
+            );
             assert!(
                 unreported_bytes <= placed_bytes
-                    && reserved_bytes.next_multiple_of(chunk_bytes) + unreported_bytes >= placed_bytes,
+                    && reserved_bytes.next_multiple_of(chunk_bytes) + unreported_bytes
+                        >= placed_bytes,
                 "{upload:?}"
             );
 

@@ -8,12 +8,14 @@ impl Tables {
     pub(super) fn check_versions(&self) {
         let current_versions = self.inodes.iter().filter_map(|(id, record)| match &record.body {
             InodeBody::File(version, redundancy) => {
-                let trash = if let InodePlace::Trash(key) = record.place { Some(key) } else { None };
+                let trash =
+                    if let InodePlace::Trash(key) = record.place { Some(key) } else { None };
                 Some((*id, version, redundancy.copies(), trash))
             }
             InodeBody::Directory(_) => None,
         });
-        let old_versions = self.old_versions.iter().map(|((id, _), old)| (*id, &old.version, 1, Some(old.trash)));
+        let old_versions =
+            self.old_versions.iter().map(|((id, _), old)| (*id, &old.version, 1, Some(old.trash)));
 
         let mut uses = Vec::new();
         let mut version_numbers = BTreeSet::new();
@@ -34,7 +36,10 @@ impl Tables {
                 of_version(&self.shares, version).map(|(blob, _)| blob).collect()
             };
 
-            assert!(blobs.iter().all(|blob| self.blobs[blob].copies() >= copies), "the copies of inode {inode}");
+            assert!(
+                blobs.iter().all(|blob| self.blobs[blob].copies() >= copies),
+                "the copies of inode {inode}"
+            );
             uses.extend(blobs.into_iter().map(|blob| (blob, version.id(inode))));
         }
 
@@ -52,7 +57,8 @@ impl Tables {
         self.check_uses(uses);
     }
 
-    /// Checks that the recorded blob references equal `uses`, and that each stored blob is referenced.
+    /// Checks that the recorded blob references equal `uses`, and that each stored blob is
+    /// referenced.
     fn check_uses(&self, mut uses: Vec<(BlobNumber, VersionId)>) {
         uses.sort();
 
@@ -88,7 +94,8 @@ impl Tables {
             shares.entry(extent.blob).or_default().current += extent.span.length;
         }
 
-        // Sum up the blobs before adding the displaced extents, whose blobs do not count as stored bytes.
+        // Sum up the blobs before adding the displaced extents, whose blobs do not count as stored
+        // bytes.
         totals.stored_bytes = shares.keys().map(|blob| self.blobs[blob].length().unwrap()).sum();
         for (_, extent) in self.displaced.iter().filter(|(key, _)| key.0 == version.created) {
             shares.entry(extent.blob).or_default().displaced += extent.span.length;
@@ -104,10 +111,13 @@ impl Tables {
 
     /// Checks that each displaced extent belongs to a change, whose expiry will remove it.
     fn check_displaced(&self) {
-        let changes: BTreeMap<_, _> = self.changes.iter().map(|(id, change)| (id.commit.0, change)).collect();
+        let changes: BTreeMap<_, _> =
+            self.changes.iter().map(|(id, change)| (id.commit.0, change)).collect();
         for (&(version, range, commit, offset), extent) in &self.displaced {
             assert_eq!((range, offset), (extent.displaced_in(), extent.span.offset));
-            assert!(changes[&commit].version == version && changes[&commit].ranges.contains(&range));
+            assert!(
+                changes[&commit].version == version && changes[&commit].ranges.contains(&range)
+            );
             assert!(extent.commit <= commit);
         }
     }

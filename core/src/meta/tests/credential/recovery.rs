@@ -32,7 +32,9 @@ impl Machine {
 fn root_key(id: u8, role: Role, age_ms: u64) -> RecordRootKey {
     let holder = KeyHolder { role, name: "1".into(), host: Some("oak".into()) };
     let signed_after = Some(WallTime(START.0 - age_ms));
-    RecordRootKey { presented: PresentedKey { key: key(id), holder, signed_after, is_member: true } }
+    RecordRootKey {
+        presented: PresentedKey { key: key(id), holder, signed_after, is_member: true },
+    }
 }
 
 #[test]
@@ -40,7 +42,8 @@ fn a_key_that_was_replaced_before_its_first_use_is_revoked_and_replaces_nothing(
     use CredentialState::{Revoked as Ended, Valid};
     for role in [Role::Metadata, Role::Storage, Role::Host] {
         let mut machine = founded();
-        let uses = [(14, 9000), (34, 1000), (24, 5000)].map(|(id, age)| machine.apply(root_key(id, role, age)));
+        let uses = [(14, 9000), (34, 1000), (24, 5000)]
+            .map(|(id, age)| machine.apply(root_key(id, role, age)));
         assert_eq!(uses, [Ok(true), Ok(true), Ok(false)]);
         assert_eq!([14, 34].map(|id| machine.state_of(id).unwrap()), [Ended, Valid]);
         assert!(is_revoked(&machine.state, &Revoked::Key(key(24))).unwrap());
@@ -70,11 +73,21 @@ fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_
     machine.state.write(admit_administrator(&machine.state, &admin).unwrap());
 
     let check = |machine: &Machine, id| query(check_lists_returned(&machine.state, Some(key(id))));
-    assert_eq!(query(judge_key(&machine.state, &presented(7, Role::Admin, "rescuer"))), Ok(KeyVerdict::Listed));
+    assert_eq!(
+        query(judge_key(&machine.state, &presented(7, Role::Admin, "rescuer"))),
+        Ok(KeyVerdict::Listed)
+    );
     assert_eq!(check(&machine, 7), Ok(()));
 
-    assert_eq!(machine.apply(stale_report), Err(Refusal::StaleIncarnation), "it was for the earlier history");
-    assert_eq!(check(&machine, ROOT), Err(Refusal::RevocationsAwaited { first: NodeId(1), nodes: 4 }));
+    assert_eq!(
+        machine.apply(stale_report),
+        Err(Refusal::StaleIncarnation),
+        "it was for the earlier history"
+    );
+    assert_eq!(
+        check(&machine, ROOT),
+        Err(Refusal::RevocationsAwaited { first: NodeId(1), nodes: 4 })
+    );
 
     for node in 1..=2 {
         machine.report_list(node, 0);
@@ -82,7 +95,10 @@ fn only_the_recorded_administrator_is_served_until_each_list_has_returned_or_is_
     machine.once(SetNodeMode { node: NodeId(3), mode: NodeMode::Removed }).unwrap();
     assert_eq!(admission_waits(&machine.state).unwrap().lists, [NodeId(4)]);
 
-    assert_eq!(machine.apply(SkipRevocationLists { nodes: vec![NodeId(9)] }), Err(Refusal::UnknownNode));
+    assert_eq!(
+        machine.apply(SkipRevocationLists { nodes: vec![NodeId(9)] }),
+        Err(Refusal::UnknownNode)
+    );
     assert!(check(&machine, ROOT).is_err());
     machine.apply(SkipRevocationLists { nodes: vec![NodeId(4)] }).unwrap();
     assert_eq!(check(&machine, ROOT), Ok(()));
@@ -93,11 +109,17 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
     let mut machine = founded();
     recover(&mut machine, AT);
 
-    let unknown_keys =
-        [presented(3, Role::Admin, "root"), presented(4, Role::Client, "alice"), presented(5, Role::Gateway, "1")];
+    let unknown_keys = [
+        presented(3, Role::Admin, "root"),
+        presented(4, Role::Client, "alice"),
+        presented(5, Role::Gateway, "1"),
+    ];
     for ghost in &unknown_keys {
         assert_eq!(machine.use_key(ghost), Ok(false));
-        assert_eq!(query(judge_key(&machine.state, ghost)), Err(Refusal::KeyNotAdmitted { key: ghost.key }));
+        assert_eq!(
+            query(judge_key(&machine.state, ghost)),
+            Err(Refusal::KeyNotAdmitted { key: ghost.key })
+        );
         assert_eq!(machine.use_key(ghost), Err(Refusal::KeyNotAdmitted { key: ghost.key }));
     }
 
@@ -107,7 +129,9 @@ fn an_unknown_key_of_a_client_waits_for_an_administrator() {
     );
     assert_eq!(machine.use_key(&presented(6, Role::Storage, "9")), Ok(true));
 
-    let admit = |machine: &mut Machine, id| machine.once_with(ROOT, AdmitKey { key: key(id), holder: None });
+    let admit = |machine: &mut Machine, id| {
+        machine.once_with(ROOT, AdmitKey { key: key(id), holder: None })
+    };
     machine.revoke_with(ROOT, 3);
     assert_eq!(
         [3, 4, 4, 8].map(|id| admit(&mut machine, id)),
@@ -129,7 +153,10 @@ fn the_authority_lets_a_key_in_only_with_a_certificate_from_after_the_recovery()
     recover(&mut machine, AT);
 
     for (id, signed, is_accepted) in [(3, AT * 1000 - 1, false), (4, AT * 1000, true)] {
-        let signed = |id| PresentedKey { signed_after: Some(WallTime(signed)), ..presented(id, Role::Admin, "bob") };
+        let signed = |id| PresentedKey {
+            signed_after: Some(WallTime(signed)),
+            ..presented(id, Role::Admin, "bob")
+        };
         assert_eq!(machine.apply(RecordRootKey { presented: signed(id) }), Ok(is_accepted));
         assert_eq!(machine.use_key(&signed(id + 10)), Ok(is_accepted));
     }
@@ -140,7 +167,8 @@ fn returned_revocations_end_access_keys_rights_and_users_again() {
     let mut machine = founded();
     machine.bring_in(ROOT, 2, InvitedRole::Admin("carol".into()), &[]);
     machine.once(AddUser { name: "bob".into(), home: None }).unwrap();
-    let signers = [(ROOT, "revoked"), (2, "made"), (ROOT, "kept")].map(|(by, id)| machine.access_key_with(by, id));
+    let signers = [(ROOT, "revoked"), (2, "made"), (ROOT, "kept")]
+        .map(|(by, id)| machine.access_key_with(by, id));
     machine.change_rights(ROOT, "list,read,write", "");
     let mut restored = machine.clone();
 
@@ -149,11 +177,15 @@ fn returned_revocations_end_access_keys_rights_and_users_again() {
     machine.revoke_with(ROOT, 2);
     machine.once(RemoveUser { name: "bob".into() }).unwrap();
     machine.change_rights(ROOT, "", "read,write");
-    machine.once(MakeDirectory { path: path("lost"), attributes: START.into(), is_exclusive: false }).unwrap();
+    machine
+        .once(MakeDirectory { path: path("lost"), attributes: START.into(), is_exclusive: false })
+        .unwrap();
     let directory = by_name("lost");
     let principal = Principal::Group(EVERYONE.into());
     machine.grant("lost", principal.clone(), "all").unwrap();
-    machine.once(ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL }).unwrap();
+    machine
+        .once(ChangeGrant { directory, principal, added: Rights::NONE, removed: Rights::ALL })
+        .unwrap();
     let returned_list = RecordRevocations { entries: revocations(&machine.state, 0).unwrap() };
 
     recover(&mut restored, AT);
@@ -162,7 +194,14 @@ fn returned_revocations_end_access_keys_rights_and_users_again() {
     assert_eq!(signers.map(|signer| restored.accepts(&signer)), [false, false, true]);
     assert!(!USERS.contains(&restored.state, "bob".to_owned()).unwrap());
     let rights = |machine: &Machine| {
-        Vec::from_iter(GRANTS.referred(&machine.state, InodeId::ROOT).unwrap().0.values().map(Rights::to_string))
+        Vec::from_iter(
+            GRANTS
+                .referred(&machine.state, InodeId::ROOT)
+                .unwrap()
+                .0
+                .values()
+                .map(Rights::to_string),
+        )
     };
     assert_eq!(rights(&restored), ["list"]);
 
@@ -173,12 +212,16 @@ fn returned_revocations_end_access_keys_rights_and_users_again() {
 }
 
 #[test]
-fn the_lost_key_of_a_metadata_node_is_revoked_and_its_signatures_count_until_all_nodes_have_others() {
+fn the_lost_key_of_a_metadata_node_is_revoked_and_its_signatures_count_until_all_nodes_have_others()
+{
     let mut machine = founded();
     for id in [14, 34] {
         machine.apply(root_key(id, Role::Metadata, 0)).unwrap();
     }
-    assert_eq!([14, 34].map(|id| machine.state_of(id).unwrap()), [CredentialState::Revoked, CredentialState::Valid]);
+    assert_eq!(
+        [14, 34].map(|id| machine.state_of(id).unwrap()),
+        [CredentialState::Revoked, CredentialState::Valid]
+    );
 
     machine.report_list(1, 1);
     machine.report_list(2, 0);
@@ -197,9 +240,15 @@ fn credentials_from_level_1_have_no_maker_and_a_key_that_was_replaced_then_is_sh
     }
     machine.once(RaiseLevel { level: FormatLevel::SECOND }).unwrap();
 
-    let credentials = Vec::from_iter(machine.credentials().into_iter().map(|info| (info.state, info.maker, info.made)));
+    let credentials = Vec::from_iter(
+        machine.credentials().into_iter().map(|info| (info.state, info.maker, info.made)),
+    );
     assert_eq!(
         credentials,
-        [CredentialState::Replaced, CredentialState::Valid].map(|state| (state, Maker::Unknown, None))
+        [CredentialState::Replaced, CredentialState::Valid].map(|state| (
+            state,
+            Maker::Unknown,
+            None
+        ))
     );
 }

@@ -80,7 +80,8 @@ impl Group {
 impl Model {
     /// Returns the open upload with this nonce, or else the last blob that had it.
     pub fn latest(&self, nonce: UploadNonce) -> Option<BlobNumber> {
-        let of_nonce = || self.uploads.iter().rev().filter(|(_, upload)| upload.request.nonce == nonce);
+        let of_nonce =
+            || self.uploads.iter().rev().filter(|(_, upload)| upload.request.nonce == nonce);
         let open = of_nonce().find(|(_, upload)| upload.is_open);
         open.or_else(|| of_nonce().next()).map(|(blob, _)| *blob)
     }
@@ -92,19 +93,24 @@ impl Model {
         }
 
         let distinct_nodes: BTreeSet<_> = nodes.iter().collect();
-        let is_valid =
-            distinct_nodes.len() == nodes.len() && nodes.len() <= 3 && nodes.iter().all(|node| node.0 <= self.nodes);
+        let is_valid = distinct_nodes.len() == nodes.len()
+            && nodes.len() <= 3
+            && nodes.iter().all(|node| node.0 <= self.nodes);
         if is_valid { Ok(()) } else { Err(Refusal::Malformed) }
     }
 
     /// Refuses an upload whose commit would be refused now.
     fn check_target(&self, target: &UploadTarget) -> Result<(), Refusal> {
         match target {
-            UploadTarget::Create(path) if self.occupant(path)?.is_some() => Err(Refusal::NameExists),
-            UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
-                self.occupant(path).map(drop)
+            UploadTarget::Create(path) if self.occupant(path)?.is_some() => {
+                Err(Refusal::NameExists)
             }
-            UploadTarget::Inode(_) | UploadTarget::Nameless(_) => unreachable!("the histories open uploads for names"),
+            UploadTarget::Create(path)
+            | UploadTarget::Replace(path)
+            | UploadTarget::Append(path) => self.occupant(path).map(drop),
+            UploadTarget::Inode(_) | UploadTarget::Nameless(_) => {
+                unreachable!("the histories open uploads for names")
+            }
         }
     }
 
@@ -115,7 +121,8 @@ impl Model {
         if let Some(blob) = self.latest(request.nonce).as_ref().filter(is_open) {
             let upload = &self.uploads[blob];
             let chunk_size = upload.request.chunk_size;
-            let first_group = upload.groups.first().map(|group| group.allocation(*blob, 0, chunk_size));
+            let first_group =
+                upload.groups.first().map(|group| group.allocation(*blob, 0, chunk_size));
             return Ok(CreatedUpload { blob: *blob, replication: 3, first_group });
         }
 
@@ -130,7 +137,8 @@ impl Model {
         self.last_blob += 1;
         let blob = BlobNumber(self.last_blob);
         let first_group = groups.first().map(|group| group.allocation(blob, 0, request.chunk_size));
-        let upload = Upload { request: request.clone(), is_open: true, groups, chunks: BTreeMap::new() };
+        let upload =
+            Upload { request: request.clone(), is_open: true, groups, chunks: BTreeMap::new() };
         self.uploads.insert(blob, upload);
         Ok(CreatedUpload { blob, replication: 3, first_group })
     }
@@ -181,7 +189,9 @@ impl Model {
         let index = request.group.0 as usize;
         let group_count = upload.groups.len();
         match upload.groups.get_mut(index) {
-            None if index > group_count || request.epoch != Epoch(1) => return Err(Refusal::Malformed),
+            None if index > group_count || request.epoch != Epoch(1) => {
+                return Err(Refusal::Malformed);
+            }
             None => {
                 self.check_nodes(nodes)?;
                 upload.groups.push(Group(BTreeMap::from([(1, nodes.to_vec())])));
@@ -195,7 +205,11 @@ impl Model {
             Some(_) => return Err(Refusal::Malformed),
         }
 
-        let allocation = upload.groups[index].allocation(request.blob, request.group.0, upload.request.chunk_size);
+        let allocation = upload.groups[index].allocation(
+            request.blob,
+            request.group.0,
+            upload.request.chunk_size,
+        );
         self.uploads.insert(request.blob, upload);
         Ok(allocation)
     }
@@ -209,8 +223,10 @@ impl Model {
         let chunk_size = upload.request.chunk_size;
         let expected = chunk_size.chunk_count(request.size);
         let has_right_length = |index: u64| {
-            let length =
-                u32::try_from(index).ok().and_then(|index| upload.chunks.get(&index)).map(|chunk| chunk.length);
+            let length = u32::try_from(index)
+                .ok()
+                .and_then(|index| upload.chunks.get(&index))
+                .map(|chunk| chunk.length);
             length == Some(chunk_size.chunk_length(request.size, index))
         };
         if expected != upload.chunks.len() as u64 || !(0..expected).all(has_right_length) {
@@ -220,7 +236,8 @@ impl Model {
         if upload.chunks.values().any(|chunk| chunk.holders.is_empty()) {
             return Err(Refusal::CopiesLost);
         }
-        let pending_chunks = upload.chunks.values().filter(|chunk| chunk.holders.len() < QUORUM).count() as u64;
+        let pending_chunks =
+            upload.chunks.values().filter(|chunk| chunk.holders.len() < QUORUM).count() as u64;
         if pending_chunks > 0 {
             return Err(Refusal::CopiesPending { chunks: pending_chunks });
         }
@@ -235,8 +252,10 @@ impl Model {
     pub fn reserve(&mut self) -> ReservedIds {
         let first = BlobNumber(self.last_blob + 1);
         self.last_blob += RESERVED_IDS;
-        let reservation =
-            ReservedIds { ids: first..BlobNumber(self.last_blob + 1), until: ClusterTime(self.now + RESERVED_IDS_MS) };
+        let reservation = ReservedIds {
+            ids: first..BlobNumber(self.last_blob + 1),
+            until: ClusterTime(self.now + RESERVED_IDS_MS),
+        };
         self.reserved.push(reservation.clone());
         reservation
     }
@@ -248,7 +267,8 @@ impl Model {
             return Err(Refusal::UploadGone);
         }
 
-        let covers_blob = |range: &ReservedIds| self.now <= range.until.0 && range.ids.contains(&blob.number);
+        let covers_blob =
+            |range: &ReservedIds| self.now <= range.until.0 && range.ids.contains(&blob.number);
         let is_reserved = self.reserved.iter().rev().take(RESERVED_RANGES_MAX).any(covers_blob);
         if self.now > until.0 || !is_reserved {
             return Err(Refusal::TokenExpired);
@@ -285,7 +305,9 @@ impl Model {
             };
 
             // Only the chunk's primary may report it.
-            let Some(group) = upload.groups.get(report.chunk.index.group().0 as usize) else { continue };
+            let Some(group) = upload.groups.get(report.chunk.index.group().0 as usize) else {
+                continue;
+            };
             let Some(nodes) = group.0.get(&report.epoch.0) else { continue };
             let primary = nodes[report.chunk.index.slot() as usize % nodes.len()];
             if primary != reporter {
@@ -307,7 +329,9 @@ impl Model {
         for receipt in receipts {
             let upload = self.uploads.get_mut(&receipt.chunk.blob.number);
             let chunk = upload.and_then(|upload| upload.chunks.get_mut(&receipt.chunk.index.0));
-            let Some(chunk) = chunk.filter(|chunk| chunk.epoch == receipt.epoch.0) else { continue };
+            let Some(chunk) = chunk.filter(|chunk| chunk.epoch == receipt.epoch.0) else {
+                continue;
+            };
 
             match (receipt.outcome, receipt.copy) {
                 // Ignore a receipt with a wrong checksum or an unknown target.
@@ -318,15 +342,20 @@ impl Model {
                         chunk.add_copy(copy);
                     }
 
-                    // The reporter read its replica back, so the replica counts again even if it was marked bad.
+                    // The reporter read its replica back, so the replica counts again even if it
+                    // was marked bad.
                     chunk.holders.extend(chunk.bad.take_if(|bad| *bad == reporter));
                     chunk.verified.insert(reporter);
                 }
-                (OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged, _) if chunk.holders.len() > 1 => {
+                (OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged, _)
+                    if chunk.holders.len() > 1 =>
+                {
                     chunk.holders.remove(&reporter);
                 }
                 // The last replica is marked bad instead of being forgotten.
-                (OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged, _) if chunk.holders.contains(&reporter) => {
+                (OrderOutcome::SourceMissing | OrderOutcome::SourceDamaged, _)
+                    if chunk.holders.contains(&reporter) =>
+                {
                     chunk.bad = chunk.holders.pop_first();
                 }
                 _ => {}
@@ -339,10 +368,9 @@ impl Model {
     /// Returns every reported chunk with its epoch and checksum.
     pub fn known(&self) -> impl Iterator<Item = (ChunkId, u32, Digest)> {
         self.uploads.iter().flat_map(|(&blob, upload)| {
-            upload
-                .chunks
-                .iter()
-                .map(move |(index, chunk)| (chunk_id(blob, ChunkIndex(*index)), chunk.epoch, chunk.checksum))
+            upload.chunks.iter().map(move |(index, chunk)| {
+                (chunk_id(blob, ChunkIndex(*index)), chunk.epoch, chunk.checksum)
+            })
         })
     }
 }
@@ -350,8 +378,12 @@ impl Model {
 /// Returns the path of an upload's target.
 pub fn path_of(target: &UploadTarget) -> &FilePath {
     match target {
-        UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => path,
-        UploadTarget::Inode(_) | UploadTarget::Nameless(_) => unreachable!("the histories open uploads for names"),
+        UploadTarget::Create(path) | UploadTarget::Replace(path) | UploadTarget::Append(path) => {
+            path
+        }
+        UploadTarget::Inode(_) | UploadTarget::Nameless(_) => {
+            unreachable!("the histories open uploads for names")
+        }
     }
 }
 
@@ -396,10 +428,16 @@ impl Upload {
     }
 
     /// Records a new chunk, or adds holders to a known one.
-    fn record_chunk(&mut self, group: GroupIndex, epoch: Epoch, report: &ChunkReport) -> Result<(), Refusal> {
+    fn record_chunk(
+        &mut self,
+        group: GroupIndex,
+        epoch: Epoch,
+        report: &ChunkReport,
+    ) -> Result<(), Refusal> {
         let chunk_bytes = self.request.chunk_size.bytes();
         let group = self.groups.get(group.0 as usize).ok_or(Refusal::BadReport)?;
-        let matches_placement = |epoch: u32| report.holders.iter().all(|holder| group.0[&epoch].contains(holder));
+        let matches_placement =
+            |epoch: u32| report.holders.iter().all(|holder| group.0[&epoch].contains(holder));
 
         // A second report in the same epoch must agree with the first.
         if let Some(known_chunk) =
@@ -422,22 +460,37 @@ impl Upload {
 
         // A blob has at most one short chunk.
         let is_second_short = report.length < chunk_bytes
-            && self.chunks.iter().any(|(index, chunk)| *index != report.index.0 && chunk.length < chunk_bytes);
-        if !matches_placement(epoch.0) || report.length == 0 || report.length > chunk_bytes || is_second_short {
+            && self
+                .chunks
+                .iter()
+                .any(|(index, chunk)| *index != report.index.0 && chunk.length < chunk_bytes);
+        if !matches_placement(epoch.0)
+            || report.length == 0
+            || report.length > chunk_bytes
+            || is_second_short
+        {
             return Err(Refusal::BadReport);
         }
 
         let holders = report.holders.iter().copied().collect();
         let verified = BTreeSet::new();
-        let chunk =
-            Chunk { epoch: epoch.0, length: report.length, checksum: report.checksum, holders, verified, bad: None };
+        let chunk = Chunk {
+            epoch: epoch.0,
+            length: report.length,
+            checksum: report.checksum,
+            holders,
+            verified,
+            bad: None,
+        };
         self.chunks.insert(report.index.0, chunk);
         Ok(())
     }
 
     /// Returns the locations that a reader of the blob should get.
     pub fn locate(&self, blob: BlobNumber) -> Vec<GroupLocations> {
-        (0..self.chunks.len().div_ceil(16) as u32).map(|group| self.locate_group(blob, GroupIndex(group))).collect()
+        (0..self.chunks.len().div_ceil(16) as u32)
+            .map(|group| self.locate_group(blob, GroupIndex(group)))
+            .collect()
     }
 
     fn locate_group(&self, blob: BlobNumber, group: GroupIndex) -> GroupLocations {

@@ -73,7 +73,10 @@ impl Content {
         for (origin, length) in other.0.iter().copied().chain([(None, range.end)]) {
             let start = range.start.max(offset);
             let end = range.end.min(offset + length);
-            self.push(origin.map(|(blob, from)| (blob, from + start - offset)), end.saturating_sub(start));
+            self.push(
+                origin.map(|(blob, from)| (blob, from + start - offset)),
+                end.saturating_sub(start),
+            );
             offset += length;
         }
     }

@@ -42,7 +42,8 @@ impl Version {
     /// Returns the version after an edit, and the blobs that the edit overwrites.
     fn edited(&self, edit: &Edit) -> (Version, BTreeSet<BlobNumber>) {
         let truncated_tail = edit.size..self.size().max(edit.size);
-        let lost_ranges = edit.ranges.iter().map(|(range, _)| range.clone()).chain(once(truncated_tail));
+        let lost_ranges =
+            edit.ranges.iter().map(|(range, _)| range.clone()).chain(once(truncated_tail));
         let lost_pieces = lost_ranges.flat_map(|range| self.content.pieces(range));
         let blobs = lost_pieces.filter_map(|(_, origin)| Some(origin?.0)).collect();
 
@@ -60,8 +61,11 @@ impl Version {
         for (merge_range, upload_origin) in &merge.ranges {
             for (base_range, base_origin) in base.pieces(merge_range.clone()) {
                 for (part, current_origin) in self.content.pieces(base_range.clone()) {
-                    // Advance the origin of a range that begins at `start` to the beginning of this part.
-                    let at_part = |origin: Origin, start| origin.map(|(blob, from)| (blob, from + part.start - start));
+                    // Advance the origin of a range that begins at `start` to the beginning of this
+                    // part.
+                    let at_part = |origin: Origin, start| {
+                        origin.map(|(blob, from)| (blob, from + part.start - start))
+                    };
 
                     // The merge replaces only the bytes that have not changed since it read them.
                     let is_unchanged = current_origin == at_part(base_origin, base_range.start);
@@ -76,7 +80,8 @@ impl Version {
             }
         }
 
-        let (version, mut displaced_blobs) = self.edited(&Edit { commit: self.commit, size: self.size(), ranges });
+        let (version, mut displaced_blobs) =
+            self.edited(&Edit { commit: self.commit, size: self.size(), ranges });
         displaced_blobs.extend(unused_upload.map(|(blob, _)| blob));
         (version, displaced_blobs)
     }
@@ -110,13 +115,17 @@ impl Model {
         let (target_inode, path) = match &commit.target {
             CommitTarget::Object(_) | CommitTarget::Part(_) => panic!("this model has no buckets"),
             CommitTarget::Path(path, _) => (self.occupant(path)?, Some(path)),
-            CommitTarget::Inode(inode) => (Some(self.find(*inode).ok_or(Refusal::NotFound)?.inode()), None),
+            CommitTarget::Inode(inode) => {
+                (Some(self.find(*inode).ok_or(Refusal::NotFound)?.inode()), None)
+            }
             CommitTarget::Nameless(..) => (None, None),
         };
         let previous = target_inode.and_then(|inode| self.revision_of(inode));
         match commit.expect {
             Expect::Absent if target_inode.is_some() => return Err(Refusal::NameExists),
-            Expect::Revision(expected) if previous != Some(expected) => return Err(Refusal::Replaced),
+            Expect::Revision(expected) if previous != Some(expected) => {
+                return Err(Refusal::Replaced);
+            }
             _ => {}
         }
 
@@ -132,11 +141,20 @@ impl Model {
         };
 
         let name = path.map_or_else(|| self.name_of(inode), |path| path.name.clone());
-        Ok(Committed { object: None, file: self.file_info(inode, name), previous, crowded: Vec::new() })
+        Ok(Committed {
+            object: None,
+            file: self.file_info(inode, name),
+            previous,
+            crowded: Vec::new(),
+        })
     }
 
     /// Resolves each range of a commit to its origin. `blob` holds the uploaded bytes.
-    fn build_edit(&self, commit: &CheckedCommit, blob: Option<BlobNumber>) -> Result<Edit, Refusal> {
+    fn build_edit(
+        &self,
+        commit: &CheckedCommit,
+        blob: Option<BlobNumber>,
+    ) -> Result<Edit, Refusal> {
         let mut ranges = Vec::new();
         let mut blob_offset = 0;
 
@@ -181,16 +199,26 @@ impl Model {
             Some(revision) => self.content(revision).ok_or(Refusal::NotFound)?,
             None => Content::default(),
         };
-        Ok(Version { created: edit.commit, commit: edit.commit, content: base.edited(edit.size, &edit.ranges) })
+        Ok(Version {
+            created: edit.commit,
+            commit: edit.commit,
+            content: base.edited(edit.size, &edit.ranges),
+        })
     }
 
     /// Applies a commit to an existing file.
-    fn edit(&mut self, inode: InodeId, commit: &CheckedCommit, mut edit: Edit) -> Result<(), Refusal> {
+    fn edit(
+        &mut self,
+        inode: InodeId,
+        commit: &CheckedCommit,
+        mut edit: Edit,
+    ) -> Result<(), Refusal> {
         let old = self.files[&inode].clone();
         let (new, displaced) = match commit.mode {
             CommitMode::Replace => return self.replace(inode, commit, &edit),
             CommitMode::Merge => {
-                let base = self.revision(commit.base.unwrap()).filter(|base| base.created == old.created);
+                let base =
+                    self.revision(commit.base.unwrap()).filter(|base| base.created == old.created);
                 old.merged(&base.ok_or(Refusal::Replaced)?.content, &edit)
             }
             CommitMode::InPlace | CommitMode::Append => {
@@ -212,13 +240,22 @@ impl Model {
     }
 
     /// Gives a file a new version, and moves the old one to the trash.
-    fn replace(&mut self, inode: InodeId, commit: &CheckedCommit, edit: &Edit) -> Result<(), Refusal> {
+    fn replace(
+        &mut self,
+        inode: InodeId,
+        commit: &CheckedCommit,
+        edit: &Edit,
+    ) -> Result<(), Refusal> {
         let old = self.files[&inode].clone();
         let new = self.new_version(commit, edit)?;
 
         let is_overwritten = commit.base.is_none_or(|base| base.inode != inode);
         let is_listed = is_overwritten && old.size() > 0 && self.links(inode) > 0;
-        let origin = if is_listed { Some((self.name_of(inode).to_string(), RemovalReason::Overwritten)) } else { None };
+        let origin = if is_listed {
+            Some((self.name_of(inode).to_string(), RemovalReason::Overwritten))
+        } else {
+            None
+        };
 
         self.discard(inode, origin, Some(old));
         self.files.insert(inode, new);
@@ -231,7 +268,8 @@ impl Model {
 
     /// Returns a file's current and old versions that have not expired.
     fn readable(&self, inode: InodeId) -> impl Iterator<Item = &Version> {
-        let trash_items = self.trash.iter().filter(move |item| item.inode == inode && item.left_ms(self.now) > 0);
+        let trash_items =
+            self.trash.iter().filter(move |item| item.inode == inode && item.left_ms(self.now) > 0);
         let current = if self.is_usable(inode) { self.files.get(&inode) } else { None };
         current.into_iter().chain(trash_items.filter_map(|item| item.version.as_ref()))
     }
@@ -242,8 +280,9 @@ impl Model {
     fn revision(&self, Revision { inode, commit }: Revision) -> Option<&Version> {
         self.readable(inode).find_map(|version| {
             let changes = self.changes.iter().rev().filter(|change| !change.is_over(self.now));
-            let earlier_states =
-                changes.map(|change| &change.before).filter(|before| before.created == version.created);
+            let earlier_states = changes
+                .map(|change| &change.before)
+                .filter(|before| before.created == version.created);
             once(version).chain(earlier_states).find(|state| state.commit == commit)
         })
     }
@@ -256,7 +295,11 @@ impl Model {
     /// Returns the blobs that a version references, including the displaced ones.
     pub fn blobs(&self, version: &Version) -> BTreeSet<BlobNumber> {
         let changes = self.changes.iter().filter(|change| change.before.created == version.created);
-        version.content.blobs().chain(changes.flat_map(|change| change.displaced.iter().copied())).collect()
+        version
+            .content
+            .blobs()
+            .chain(changes.flat_map(|change| change.displaced.iter().copied()))
+            .collect()
     }
 
     pub fn readable_blobs(&self, inode: InodeId) -> BTreeSet<BlobNumber> {

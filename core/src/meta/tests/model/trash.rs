@@ -31,7 +31,12 @@ impl Item {
 
 impl Model {
     /// Adds an item to the trash. For a removed name, the caller must remove the name first.
-    pub fn discard(&mut self, inode: InodeId, origin: Option<(String, RemovalReason)>, version: Option<Version>) {
+    pub fn discard(
+        &mut self,
+        inode: InodeId,
+        origin: Option<(String, RemovalReason)>,
+        version: Option<Version>,
+    ) {
         let is_last = version.is_none() && self.links(inode) == 0;
         self.trash.push(Item { inode, origin, version, is_last, is_purged: false, at: self.now });
     }
@@ -43,21 +48,28 @@ impl Model {
 
     /// Returns true if an inode has a name, or is a file in the trash that has not expired.
     pub fn is_usable(&self, inode: InodeId) -> bool {
-        let is_unexpired_file = |item: &Item| self.files.contains_key(&inode) && item.left_ms(self.now) > 0;
+        let is_unexpired_file =
+            |item: &Item| self.files.contains_key(&inode) && item.left_ms(self.now) > 0;
         self.links(inode) > 0 || self.last_item(inode).is_some_and(is_unexpired_file)
     }
 
     /// Returns true if an inode has a name, or can still be restored from the trash.
     pub fn can_link(&self, inode: InodeId) -> bool {
-        self.links(inode) > 0 || self.last_item(inode).is_some_and(|item| !item.is_purged && item.left_ms(self.now) > 0)
+        self.links(inode) > 0
+            || self
+                .last_item(inode)
+                .is_some_and(|item| !item.is_purged && item.left_ms(self.now) > 0)
     }
 
     /// Updates the trash after an inode got the name `text`.
     pub fn restore(&mut self, inode: InodeId, text: &str) {
         // Remove the newest item with this name, or else the item that would have freed the inode.
-        let is_removed_name = |item: &Item| item.inode == inode && item.version.is_none() && !item.is_purged;
-        let has_same_name = |item: &Item| item.origin.as_ref().is_some_and(|(old_name, _)| old_name == text);
-        let same_name = self.trash.iter().rposition(|item| is_removed_name(item) && has_same_name(item));
+        let is_removed_name =
+            |item: &Item| item.inode == inode && item.version.is_none() && !item.is_purged;
+        let has_same_name =
+            |item: &Item| item.origin.as_ref().is_some_and(|(old_name, _)| old_name == text);
+        let same_name =
+            self.trash.iter().rposition(|item| is_removed_name(item) && has_same_name(item));
         let last_name = self.trash.iter().position(|item| is_removed_name(item) && item.is_last);
         if let Some(position) = same_name.or(last_name) {
             self.trash.remove(position);
@@ -85,7 +97,8 @@ impl Model {
         let mut listing = Vec::new();
         for item in self.trash.iter().rev() {
             let left_ms = item.left_ms(self.now);
-            let is_restorable = left_ms > 0 && (item.version.is_some() || self.can_link(item.inode));
+            let is_restorable =
+                left_ms > 0 && (item.version.is_some() || self.can_link(item.inode));
             if is_restorable
                 && let Some(text) = self.listed_name(item)
                 && let Some((_, reason)) = &item.origin
@@ -101,8 +114,9 @@ impl Model {
 
     /// Marks the matching items as purged, and returns their totals.
     pub fn purge(&mut self, Purge { prefix, whole_name }: &Purge) -> Purged {
-        let is_selected =
-            |text: String| if *whole_name { *prefix == text.as_str() } else { text.as_bytes().starts_with(prefix) };
+        let is_selected = |text: String| {
+            if *whole_name { *prefix == text.as_str() } else { text.as_bytes().starts_with(prefix) }
+        };
         let mut totals = Purged::default();
         let mut purged_inodes = Vec::new();
 
@@ -150,11 +164,14 @@ impl Model {
             self.files.remove(&item.inode);
             self.directories.remove(&item.inode);
         }
-        let has_removed_changes = self.changes.extract_if(.., |change| change.is_over(self.now)).count() > 0;
+        let has_removed_changes =
+            self.changes.extract_if(.., |change| change.is_over(self.now)).count() > 0;
 
         // Free the stored blobs that no version references any more.
-        let versions = self.files.values().chain(self.trash.iter().filter_map(|item| item.version.as_ref()));
-        let used_blobs: BTreeSet<BlobNumber> = versions.flat_map(|version| self.blobs(version)).collect();
+        let versions =
+            self.files.values().chain(self.trash.iter().filter_map(|item| item.version.as_ref()));
+        let used_blobs: BTreeSet<BlobNumber> =
+            versions.flat_map(|version| self.blobs(version)).collect();
         for (blob, upload) in &self.uploads {
             if !upload.is_open && !used_blobs.contains(blob) {
                 self.freed.insert(*blob);

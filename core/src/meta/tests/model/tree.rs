@@ -20,13 +20,17 @@ impl Model {
 
     /// Returns the number of an inode's names. The root counts as having one.
     pub fn links(&self, inode: InodeId) -> u32 {
-        self.names.values().filter(|target| **target == inode).count() as u32 + u32::from(inode == InodeId::ROOT)
+        self.names.values().filter(|target| **target == inode).count() as u32
+            + u32::from(inode == InodeId::ROOT)
     }
 
     /// Returns an inode's primary name, or else its name in the trash, or else a placeholder.
     pub fn name_of(&self, inode: InodeId) -> FileName {
         let name_in_trash = || self.last_item(inode)?.origin.as_ref().map(|(text, _)| text);
-        self.first_names.get(&inode).or_else(name_in_trash).map_or(FileName::of_nameless(inode), |text| name(text))
+        self.first_names
+            .get(&inode)
+            .or_else(name_in_trash)
+            .map_or(FileName::of_nameless(inode), |text| name(text))
     }
 
     fn is_directory(&self, inode: InodeId) -> bool {
@@ -34,7 +38,11 @@ impl Model {
     }
 
     fn children(&self, directory: &str) -> Vec<InodeId> {
-        self.names.iter().filter(|(text, _)| above(text).next() == Some(directory)).map(|(_, inode)| *inode).collect()
+        self.names
+            .iter()
+            .filter(|(text, _)| above(text).next() == Some(directory))
+            .map(|(_, inode)| *inode)
+            .collect()
     }
 
     fn parent(&self, text: &str) -> InodeId {
@@ -55,7 +63,9 @@ impl Model {
     /// Returns a path's full name and its inode, if any. Refuses a path that leads through a file.
     fn look(&self, path: &FilePath) -> Result<(String, Option<InodeId>), Refusal> {
         let text = self.whole_name(path)?;
-        if above(&text).any(|parent| self.names.get(parent).is_some_and(|inode| !self.is_directory(*inode))) {
+        if above(&text)
+            .any(|parent| self.names.get(parent).is_some_and(|inode| !self.is_directory(*inode)))
+        {
             return Err(Refusal::NameConflict);
         }
 
@@ -64,27 +74,43 @@ impl Model {
     }
 
     /// Returns a path's full name and its inode, which must exist and match `expected`.
-    fn existing(&self, path: &FilePath, expected: Option<InodeId>) -> Result<(String, InodeId), Refusal> {
+    fn existing(
+        &self,
+        path: &FilePath,
+        expected: Option<InodeId>,
+    ) -> Result<(String, InodeId), Refusal> {
         let text = self.whole_name(path)?;
-        let inode = self.names.get(&text).copied().filter(|inode| expected.is_none_or(|expected| expected == *inode));
+        let inode = self
+            .names
+            .get(&text)
+            .copied()
+            .filter(|inode| expected.is_none_or(|expected| expected == *inode));
         Ok((text, inode.ok_or(Refusal::NotFound)?))
     }
 
-    /// Returns the file at a path, if any. Refuses a path that is a directory or leads through a file.
+    /// Returns the file at a path, if any. Refuses a path that is a directory or leads through a
+    /// file.
     pub fn occupant(&self, path: &FilePath) -> Result<Option<InodeId>, Refusal> {
         let (_, file) = self.look(path)?;
-        if file.is_some_and(|inode| self.is_directory(inode)) { Err(Refusal::NameConflict) } else { Ok(file) }
+        if file.is_some_and(|inode| self.is_directory(inode)) {
+            Err(Refusal::NameConflict)
+        } else {
+            Ok(file)
+        }
     }
 
     /// With `Parents::Existing`, makes the parent of `text` stay even when it becomes empty.
     fn keep_parent(&mut self, text: &str, parents: Parents) {
         let parent = self.parent(text);
-        self.directories.entry(parent).and_modify(|is_kept| *is_kept |= parents == Parents::Existing);
+        self.directories
+            .entry(parent)
+            .and_modify(|is_kept| *is_kept |= parents == Parents::Existing);
     }
 
     /// Creates the missing directories above a name, if `parents` allows that.
     fn make_parents(&mut self, text: &str, parents: Parents) -> Result<(), Refusal> {
-        let missing_parents: Vec<&str> = above(text).filter(|parent| !self.names.contains_key(*parent)).collect();
+        let missing_parents: Vec<&str> =
+            above(text).filter(|parent| !self.names.contains_key(*parent)).collect();
         for parent in missing_parents.into_iter().rev() {
             if parents == Parents::Existing {
                 return Err(Refusal::DirectoryGone);
@@ -114,7 +140,12 @@ impl Model {
     }
 
     /// Moves a name to the trash.
-    fn unlink(&mut self, text: &str, reason: RemovalReason, parents: Parents) -> Result<(), Refusal> {
+    fn unlink(
+        &mut self,
+        text: &str,
+        reason: RemovalReason,
+        parents: Parents,
+    ) -> Result<(), Refusal> {
         if !self.children(text).is_empty() {
             return Err(Refusal::DirectoryNotEmpty);
         }
@@ -124,7 +155,8 @@ impl Model {
 
         // If this was the primary name, promote the next one in the order of the links table.
         if self.first_names[&inode] == text {
-            let other_names = self.names.iter().filter(|(_, target)| **target == inode).map(|(text, _)| text);
+            let other_names =
+                self.names.iter().filter(|(_, target)| **target == inode).map(|(text, _)| text);
             match other_names.min_by_key(|text| (self.parent(text), *text)) {
                 Some(next) => self.first_names.insert(inode, next.clone()),
                 None => self.first_names.remove(&inode),
@@ -147,7 +179,10 @@ impl Model {
         }
     }
 
-    pub fn delete(&mut self, DeleteFile { path, expected }: &DeleteFile) -> Result<FileInfo, Refusal> {
+    pub fn delete(
+        &mut self,
+        DeleteFile { path, expected }: &DeleteFile,
+    ) -> Result<FileInfo, Refusal> {
         let (text, inode) = self.existing(path, *expected)?;
         if self.is_directory(inode) {
             return Err(Refusal::NotFound);
@@ -196,7 +231,8 @@ impl Model {
         if is_below(&to, &from) {
             return Err(Refusal::MoveIntoItself);
         }
-        let can_replace = |other| request.replaces && self.is_directory(other) == self.is_directory(inode);
+        let can_replace =
+            |other| request.replaces && self.is_directory(other) == self.is_directory(inode);
         if !occupant.is_none_or(can_replace) {
             return Err(Refusal::NameExists);
         }
@@ -217,8 +253,12 @@ impl Model {
         })
     }
 
-    pub fn exchange(&mut self, ExchangeNames { paths, expected }: &ExchangeNames) -> Result<[ListEntry; 2], Refusal> {
-        let existing = |side: usize| self.existing(&paths[side], expected.map(|inodes| inodes[side]));
+    pub fn exchange(
+        &mut self,
+        ExchangeNames { paths, expected }: &ExchangeNames,
+    ) -> Result<[ListEntry; 2], Refusal> {
+        let existing =
+            |side: usize| self.existing(&paths[side], expected.map(|inodes| inodes[side]));
         let (first, first_inode) = existing(0)?;
         let (second, second_inode) = existing(1)?;
         if is_below(&first, &second) || is_below(&second, &first) {
@@ -231,23 +271,35 @@ impl Model {
             self.move_trees(&[(&first, &second), (&second, &first)]);
         }
 
-        Ok([self.describe(second_inode, paths[0].name.clone()), self.describe(first_inode, paths[1].name.clone())])
+        Ok([
+            self.describe(second_inode, paths[0].name.clone()),
+            self.describe(first_inode, paths[1].name.clone()),
+        ])
     }
 
     /// Applies all (from, to) moves at once, including to the names below each `from`.
     fn move_trees(&mut self, moves: &[(&str, &str)]) {
-        let new_name = |text: String| match moves.iter().find(|(from, _)| text == *from || is_below(&text, from)) {
+        let new_name = |text: String| match moves
+            .iter()
+            .find(|(from, _)| text == *from || is_below(&text, from))
+        {
             Some((from, to)) => format!("{to}{}", &text[from.len()..]),
             None => text,
         };
 
-        self.names = std::mem::take(&mut self.names).into_iter().map(|(text, inode)| (new_name(text), inode)).collect();
+        self.names = std::mem::take(&mut self.names)
+            .into_iter()
+            .map(|(text, inode)| (new_name(text), inode))
+            .collect();
         for text in self.first_names.values_mut() {
             *text = new_name(text.clone());
         }
     }
 
-    pub fn link(&mut self, &MakeLink { inode, ref path, replaces }: &MakeLink) -> Result<ListEntry, Refusal> {
+    pub fn link(
+        &mut self,
+        &MakeLink { inode, ref path, replaces }: &MakeLink,
+    ) -> Result<ListEntry, Refusal> {
         if !self.can_link(inode) {
             return Err(Refusal::NotFound);
         }
@@ -283,8 +335,10 @@ impl Model {
 
     /// Returns the listing of all files and kept directories.
     pub fn listing(&self) -> Vec<ListEntry> {
-        let listed_names = self.names.iter().filter(|(_, inode)| self.directories.get(inode) != Some(&false));
-        let mut entries: Vec<_> = listed_names.map(|(text, inode)| self.describe(*inode, name(text))).collect();
+        let listed_names =
+            self.names.iter().filter(|(_, inode)| self.directories.get(inode) != Some(&false));
+        let mut entries: Vec<_> =
+            listed_names.map(|(text, inode)| self.describe(*inode, name(text))).collect();
         entries.sort_by_key(ListEntry::text);
         entries
     }
@@ -307,7 +361,8 @@ impl Model {
             parent: self.parent(text),
             name,
             entries: children.len() as u64,
-            subdirectories: children.iter().filter(|child| self.is_directory(**child)).count() as u64,
+            subdirectories: children.iter().filter(|child| self.is_directory(**child)).count()
+                as u64,
             is_kept: self.directories[&inode],
             attributes: START.into(),
             changed: FileTime::default(),

@@ -10,7 +10,8 @@ use crate::model::ChangeUser;
 fn a_user_gets_no_bucket_while_its_removed_ones_have_more_in_the_trash_than_its_quota() {
     let mut machine = Machine::checked();
     machine.signer = machine.add_signer("eve");
-    let change = ChangeUser { name: "eve".to_owned(), quota: bytes(100).into(), ..Default::default() };
+    let change =
+        ChangeUser { name: "eve".to_owned(), quota: bytes(100).into(), ..Default::default() };
     machine.as_admin(|machine| machine.once(change)).unwrap();
 
     // Two removed buckets leave 120 bytes in the trash, which exceeds the quota of 100.
@@ -25,7 +26,10 @@ fn a_user_gets_no_bucket_while_its_removed_ones_have_more_in_the_trash_than_its_
     }
 
     let refusal = machine.once(new_bucket("third")).unwrap_err();
-    assert_eq!((refusal.is_retryable(), refusal), (false, BucketRefusal::RemovedBucketsFull.into()));
+    assert_eq!(
+        (refusal.is_retryable(), refusal),
+        (false, BucketRefusal::RemovedBucketsFull.into())
+    );
 
     machine.as_admin(|machine| machine.purge("first/"));
     machine.once(new_bucket("third")).unwrap();
@@ -64,7 +68,10 @@ fn only_a_manager_adopts_a_directory_and_hard_links_prevent_versioning() {
     machine.as_admin(|machine| machine.grant("docs", user("bob"), "manage")).unwrap();
     let mut bucket = Bucket { id: machine.once(adopt).unwrap().directory, machine };
     assert_eq!(bucket.open("a", None).unwrap().summary.size, file.size);
-    assert_eq!(bucket.change(BucketChange::Versioning(Versioning::Enabled)), refused(BucketRefusal::HasHardLinks));
+    assert_eq!(
+        bucket.change(BucketChange::Versioning(Versioning::Enabled)),
+        refused(BucketRefusal::HasHardLinks)
+    );
 
     bucket.machine.once(RemoveBucket { bucket: bucket.id, keeps_files: true }).unwrap();
     assert!(bucket.machine.stat("docs/a").is_ok());
@@ -74,19 +81,26 @@ fn only_a_manager_adopts_a_directory_and_hard_links_prevent_versioning() {
 fn a_policy_and_an_acl_do_not_withdraw_each_other() {
     let mut bucket = Bucket::new();
     let anonymous = || Principal::Group(ANONYMOUS.to_owned());
-    let grant = |below: Option<&str>, rights| PolicyGrant { below: below.map(name), principal: anonymous(), rights };
+    let grant = |below: Option<&str>, rights| PolicyGrant {
+        below: below.map(name),
+        principal: anonymous(),
+        rights,
+    };
     let grants = vec![grant(None, Right::List.into()), grant(Some("public"), Right::Read.into())];
 
     // Apply a change, and return the rights of an anonymous request outside and inside `public/`.
     let rights = |bucket: &mut Bucket, change| {
         bucket.change(change).unwrap();
         let caller = Caller::Signed { gateway: String::new(), signer: Signer::Anonymous };
-        let look_up = |text| Access::of(&bucket.machine.state, &caller).unwrap().find_entry(&by_name(text));
-        ["pics/a", "pics/public/a"].map(|text| look_up(text).map_or(Rights::NONE, |lookup| lookup.rights).to_string())
+        let look_up =
+            |text| Access::of(&bucket.machine.state, &caller).unwrap().find_entry(&by_name(text));
+        ["pics/a", "pics/public/a"]
+            .map(|text| look_up(text).map_or(Rights::NONE, |lookup| lookup.rights).to_string())
     };
 
     let acl = || BucketChange::Acl([(anonymous(), Right::List.into())].into());
-    let policy = || BucketChange::Policy(Some(BucketPolicy { text: "{}".into(), grants: grants.clone() }));
+    let policy =
+        || BucketChange::Policy(Some(BucketPolicy { text: "{}".into(), grants: grants.clone() }));
     let everyone = BucketChange::Acl([(Principal::Group(EVERYONE.to_owned()), Rights::ALL)].into());
 
     assert_eq!(rights(&mut bucket, everyone), ["none", "none"], "nobody is no user");
@@ -102,15 +116,31 @@ fn a_policy_and_an_acl_do_not_withdraw_each_other() {
 fn a_revoked_key_stops_at_once_also_if_its_id_returns() {
     let mut bucket = Bucket::new();
     bucket.put("a", 1);
-    assert_eq!(bucket.machine.add_key("second", "alice", None), Err(Refusal::NotPermitted), "a key makes no keys");
+    assert_eq!(
+        bucket.machine.add_key("second", "alice", None),
+        Err(Refusal::NotPermitted),
+        "a key makes no keys"
+    );
 
-    bucket.machine.as_admin(|machine| machine.once(RevokeAccessKey { id: "alice".parse().unwrap() })).unwrap();
-    bucket.machine.as_admin(|machine| machine.add_key("alice", "alice", Some("another-secret"))).unwrap();
+    bucket
+        .machine
+        .as_admin(|machine| machine.once(RevokeAccessKey { id: "alice".parse().unwrap() }))
+        .unwrap();
+    bucket
+        .machine
+        .as_admin(|machine| machine.add_key("alice", "alice", Some("another-secret")))
+        .unwrap();
     assert_eq!(bucket.open("a", None), refused(BucketRefusal::NoSuchAccessKey));
     assert_eq!(bucket.put_with(bucket.object("a", 2)), refused(BucketRefusal::NoSuchAccessKey));
 
-    bucket.machine.as_admin(|machine| machine.once(RemoveUser { name: "alice".to_owned() })).unwrap();
-    assert_eq!(bucket.machine.rows_of(ACCESS_KEYS.number()) + bucket.machine.rows_of(USER_KEYS.number()), 0);
+    bucket
+        .machine
+        .as_admin(|machine| machine.once(RemoveUser { name: "alice".to_owned() }))
+        .unwrap();
+    assert_eq!(
+        bucket.machine.rows_of(ACCESS_KEYS.number()) + bucket.machine.rows_of(USER_KEYS.number()),
+        0
+    );
 }
 
 #[test]
@@ -121,7 +151,8 @@ fn a_backup_shows_no_secret_and_keys_work_again_with_the_exported_one() {
     machine.add_key("old", "alice", Some(imported_secret)).unwrap();
 
     let secrets = |machine: &Machine| {
-        ["alice", "old"].map(|id| query(access_key(&machine.state, &id.parse().unwrap())).map(|key| key.secret))
+        ["alice", "old"]
+            .map(|id| query(access_key(&machine.state, &id.parse().unwrap())).map(|key| key.secret))
     };
     let secrets_before = secrets(&machine);
     let exported_secret = machine.access().export_key_secret().unwrap();
@@ -141,15 +172,25 @@ fn a_backup_shows_no_secret_and_keys_work_again_with_the_exported_one() {
 
     // Recover both the original state and the backup.
     for machine in [&mut machine, &mut restored] {
-        let changes =
-            crate::meta::recovery::begin_history(&machine.state, History::default(), TokenSecret([2; 32]), START);
+        let changes = crate::meta::recovery::begin_history(
+            &machine.state,
+            History::default(),
+            TokenSecret([2; 32]),
+            START,
+        );
         machine.state.write(changes.unwrap());
         machine.now = time(&machine.state).unwrap().0;
     }
     assert_eq!(secrets(&machine), secrets_before, "the state of a metadata node has the secret");
-    assert_eq!(secrets(&restored), [refused(BucketRefusal::SecretLost), refused(BucketRefusal::SecretLost)]);
+    assert_eq!(
+        secrets(&restored),
+        [refused(BucketRefusal::SecretLost), refused(BucketRefusal::SecretLost)]
+    );
 
-    assert_eq!(restored.once(ImportKeySecret { secret: KeySecret([3; 32]) }), Err(Refusal::NotFound));
+    assert_eq!(
+        restored.once(ImportKeySecret { secret: KeySecret([3; 32]) }),
+        Err(Refusal::NotFound)
+    );
     restored.once(ImportKeySecret { secret: exported_secret }).unwrap();
     assert_eq!(secrets(&restored), secrets_before);
 }

@@ -12,9 +12,14 @@ fn rule() -> LifecycleRule {
 fn objects_become_versions_and_then_go_with_their_markers() {
     let mut bucket = Bucket::versioned();
     let filter = ObjectFilter { prefix: "old".into(), ..ObjectFilter::default() };
-    let expiry_rule =
-        LifecycleRule { filter, expiry: Some(ObjectExpiry::Days(2)), older_version_days: Some(1), ..rule() };
-    let disabled_rule = LifecycleRule { is_enabled: false, expiry: Some(ObjectExpiry::Days(1)), ..rule() };
+    let expiry_rule = LifecycleRule {
+        filter,
+        expiry: Some(ObjectExpiry::Days(2)),
+        older_version_days: Some(1),
+        ..rule()
+    };
+    let disabled_rule =
+        LifecycleRule { is_enabled: false, expiry: Some(ObjectExpiry::Days(1)), ..rule() };
     bucket.change(BucketChange::Lifecycle(vec![expiry_rule, disabled_rule])).unwrap();
     for (key, content) in [("new", 1), ("old", 2), ("old", 3)] {
         bucket.put(key, content);
@@ -37,7 +42,8 @@ fn objects_become_versions_and_then_go_with_their_markers() {
 fn a_pass_reaches_every_version_and_keeps_the_newest() {
     let mut bucket = Bucket::versioned();
     bucket.machine.is_checked = false;
-    let keep_one = LifecycleRule { older_version_days: Some(1), older_versions_kept: Some(1), ..rule() };
+    let keep_one =
+        LifecycleRule { older_version_days: Some(1), older_versions_kept: Some(1), ..rule() };
     bucket.change(BucketChange::Lifecycle(vec![keep_one])).unwrap();
 
     // Give each key more versions than fit into one page. Their contents are 0 to 210.
@@ -60,13 +66,21 @@ fn the_log_entry_checks_each_object_again() {
     let tags = BTreeMap::from([("kind".to_owned(), "scratch".to_owned())]);
     let filter = ObjectFilter { tags: tags.clone(), ..ObjectFilter::default() };
     bucket
-        .change(BucketChange::Lifecycle(vec![LifecycleRule { filter, expiry: Some(ObjectExpiry::Days(1)), ..rule() }]))
+        .change(BucketChange::Lifecycle(vec![LifecycleRule {
+            filter,
+            expiry: Some(ObjectExpiry::Days(1)),
+            ..rule()
+        }]))
         .unwrap();
 
     let tag = |bucket: &mut Bucket, key, tags| {
         bucket
             .machine
-            .once(ChangeObject { key: bucket.key(key), version: None, change: ObjectChange::Tags(tags) })
+            .once(ChangeObject {
+                key: bucket.key(key),
+                version: None,
+                change: ObjectChange::Tags(tags),
+            })
             .unwrap()
     };
     for key in ["expired", "replaced", "untagged"] {
@@ -76,7 +90,10 @@ fn the_log_entry_checks_each_object_again() {
 
     // The leader selects all three objects for expiry.
     bucket.machine.wait(DAY_MS);
-    let command = LifecyclePass::default().advance(&bucket.machine.state, ClusterTime(DAY_MS), START).unwrap().unwrap();
+    let command = LifecyclePass::default()
+        .advance(&bucket.machine.state, ClusterTime(DAY_MS), START)
+        .unwrap()
+        .unwrap();
     assert_eq!(command.versions.len(), 3);
 
     // Two of them change before the entry is applied.
@@ -117,7 +134,10 @@ fn a_moved_file_expires_as_if_it_were_new() {
 fn nothing_expires_in_a_read_only_root() {
     let mut bucket = Bucket::new();
     bucket
-        .change(BucketChange::Lifecycle(vec![LifecycleRule { expiry: Some(ObjectExpiry::Days(1)), ..rule() }]))
+        .change(BucketChange::Lifecycle(vec![LifecycleRule {
+            expiry: Some(ObjectExpiry::Days(1)),
+            ..rule()
+        }]))
         .unwrap();
     for key in ["a", "demoted/b"] {
         bucket.put(key, 1);
@@ -126,11 +146,15 @@ fn nothing_expires_in_a_read_only_root() {
     for change in [MirrorChange::Allow("alice".to_owned()), MirrorChange::Demote] {
         bucket
             .machine
-            .as_admin(|machine| machine.once(ChangeMirror { directory: by_name("pics/demoted"), change }))
+            .as_admin(|machine| {
+                machine.once(ChangeMirror { directory: by_name("pics/demoted"), change })
+            })
             .unwrap();
     }
 
     bucket.machine.wait(DAY_MS);
     bucket.expire();
-    assert!(bucket.machine.stat("pics/a").is_err() && bucket.machine.stat("pics/demoted/b").is_ok());
+    assert!(
+        bucket.machine.stat("pics/a").is_err() && bucket.machine.stat("pics/demoted/b").is_ok()
+    );
 }

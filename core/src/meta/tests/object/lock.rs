@@ -25,38 +25,66 @@ fn retention(mode: RetentionMode, days: u64, bypasses_governance: bool) -> Objec
 
 #[test]
 fn no_interface_no_clock_and_no_recovery_ends_a_retention_early() {
-    let mut bucket = Bucket::locked(Locking { default: Some((RetentionMode::Compliance, RetentionPeriod::Days(2))) });
+    let mut bucket = Bucket::locked(Locking {
+        default: Some((RetentionMode::Compliance, RetentionPeriod::Days(2))),
+    });
     bucket.machine.signer = None;
     let file = bucket.machine.upload("pics/a", 1);
     let version = Some(ObjectVersion::Id(file.commit));
 
     // Even the administrator cannot weaken the version's protection.
-    let fewer_copies = bucket.machine.once(SetReplication { target: by_name("pics/a"), copies: Some(1) });
+    let fewer_copies =
+        bucket.machine.once(SetReplication { target: by_name("pics/a"), copies: Some(1) });
     assert_eq!(fewer_copies, refused(BucketRefusal::Locked));
-    assert_eq!(bucket.change(BucketChange::Versioning(Versioning::Suspended)), refused(BucketRefusal::WrongState));
-    assert_eq!(bucket.lock(retention(RetentionMode::Compliance, 1, true)), refused(BucketRefusal::Locked));
-    assert_eq!(bucket.lock(retention(RetentionMode::Governance, 9, true)), refused(BucketRefusal::Locked));
+    assert_eq!(
+        bucket.change(BucketChange::Versioning(Versioning::Suspended)),
+        refused(BucketRefusal::WrongState)
+    );
+    assert_eq!(
+        bucket.lock(retention(RetentionMode::Compliance, 1, true)),
+        refused(BucketRefusal::Locked)
+    );
+    assert_eq!(
+        bucket.lock(retention(RetentionMode::Governance, 9, true)),
+        refused(BucketRefusal::Locked)
+    );
 
-    // A client's clock jumps past the end of the retention. The client sets the same end again, and tries to delete.
-    let future_key = |bucket: &Bucket, id| RequestKey { time: file_time(9 * DAY_MS), ..bucket.machine.key(id) };
-    let same_retention =
-        ChangeObject { key: bucket.key("a"), version, change: retention(RetentionMode::Compliance, 2, true) };
+    // A client's clock jumps past the end of the retention. The client sets the same end again, and
+    // tries to delete.
+    let future_key =
+        |bucket: &Bucket, id| RequestKey { time: file_time(9 * DAY_MS), ..bucket.machine.key(id) };
+    let same_retention = ChangeObject {
+        key: bucket.key("a"),
+        version,
+        change: retention(RetentionMode::Compliance, 2, true),
+    };
     bucket.machine.apply(future_key(&bucket, 1).of(same_retention)).unwrap();
-    let objects = vec![DeleteObject { key: bucket.key("a"), version, condition: ObjectCondition::default() }];
-    let results = bucket.machine.apply(future_key(&bucket, 2).of(DeleteObjects { objects, bypasses_governance: true }));
+    let objects =
+        vec![DeleteObject { key: bucket.key("a"), version, condition: ObjectCondition::default() }];
+    let results = bucket
+        .machine
+        .apply(future_key(&bucket, 2).of(DeleteObjects { objects, bypasses_governance: true }));
     assert_eq!(results, Ok(vec![Err(BucketRefusal::Locked)]));
 
     // Remove the file, recover the metadata, and advance to the last millisecond of the retention.
     bucket.machine.remove("pics/a");
-    let changes = crate::meta::recovery::begin_history(&bucket.machine.state, History::default(), SECRET, START);
+    let changes = crate::meta::recovery::begin_history(
+        &bucket.machine.state,
+        History::default(),
+        SECRET,
+        START,
+    );
     bucket.machine.state.write(changes.unwrap());
     bucket.machine.now = time(&bucket.machine.state).unwrap().0 + 2 * DAY_MS - 1;
 
     // The version survives a lifecycle rule, a shortage of space and explicit deletions.
-    let rule = LifecycleRule { is_enabled: true, older_version_days: Some(1), ..LifecycleRule::default() };
+    let rule =
+        LifecycleRule { is_enabled: true, older_version_days: Some(1), ..LifecycleRule::default() };
     bucket.change(BucketChange::Lifecycle(vec![rule])).unwrap();
     bucket.expire();
-    while bucket.machine.apply(ReclaimSpace { is_short: true, ..ReclaimSpace::default() }).unwrap() {}
+    while bucket.machine.apply(ReclaimSpace { is_short: true, ..ReclaimSpace::default() }).unwrap()
+    {
+    }
     assert_eq!(bucket.delete_with("a", version, true), Err(BucketRefusal::Locked));
     let removal = bucket.machine.once(RemoveBucket { bucket: bucket.id, keeps_files: false });
     assert_eq!(removal, refused(BucketRefusal::NotEmpty));
@@ -77,7 +105,10 @@ fn only_a_manager_bypasses_governance_or_lifts_a_legal_hold() {
     bucket.machine.signer = bob;
     bucket.lock(retention(RetentionMode::Governance, 2, false)).unwrap();
     assert_eq!(bucket.delete_with("a", version, true), Err(BucketRefusal::Locked));
-    assert_eq!(bucket.lock(retention(RetentionMode::Governance, 1, true)), refused(BucketRefusal::Locked));
+    assert_eq!(
+        bucket.lock(retention(RetentionMode::Governance, 1, true)),
+        refused(BucketRefusal::Locked)
+    );
     bucket.lock(ObjectChange::LegalHold(true)).unwrap();
     assert_eq!(bucket.lock(ObjectChange::LegalHold(false)), refused(BucketRefusal::Locked));
 
@@ -93,7 +124,8 @@ fn only_a_manager_bypasses_governance_or_lifts_a_legal_hold() {
 fn a_lock_covers_the_headers_and_the_metadata_of_a_version_but_not_its_tags() {
     let mut bucket = Bucket::locked(Locking { default: None });
     bucket.put("a", 1);
-    let names = [HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, TAG_ATTRIBUTE].map(|start| format!("{start}x"));
+    let names =
+        [HEADER_ATTRIBUTE, METADATA_ATTRIBUTE, TAG_ATTRIBUTE].map(|start| format!("{start}x"));
     let set = |bucket: &mut Bucket, name: &String, value| {
         let target = FileTarget::Path(bucket.key("a").path());
         let change = AttributeChange::default();
@@ -101,19 +133,28 @@ fn a_lock_covers_the_headers_and_the_metadata_of_a_version_but_not_its_tags() {
         bucket.machine.once(SetAttributes { target, change, extended }).map(drop)
     };
 
-    assert_eq!(names.each_ref().map(|name| set(&mut bucket, name, Some(vec![1]))), [Ok(()), Ok(()), Ok(())]);
+    assert_eq!(
+        names.each_ref().map(|name| set(&mut bucket, name, Some(vec![1]))),
+        [Ok(()), Ok(()), Ok(())]
+    );
 
     bucket.lock(ObjectChange::LegalHold(true)).unwrap();
     for value in [Some(vec![2]), None] {
         let results = names.each_ref().map(|name| set(&mut bucket, name, value.clone()));
-        assert_eq!(results, [refused(BucketRefusal::Locked), refused(BucketRefusal::Locked), Ok(())]);
+        assert_eq!(
+            results,
+            [refused(BucketRefusal::Locked), refused(BucketRefusal::Locked), Ok(())]
+        );
     }
 }
 
 #[test]
 fn a_lock_is_refused_where_it_would_not_be_enforced() {
     let mut bucket = Bucket::new();
-    assert_eq!(bucket.change(BucketChange::Locking(Locking::default())), refused(BucketRefusal::WrongState));
+    assert_eq!(
+        bucket.change(BucketChange::Locking(Locking::default())),
+        refused(BucketRefusal::WrongState)
+    );
 
     let mut object = bucket.object("a", 1);
     object.properties.lock.legal_hold = Some(true);
@@ -133,10 +174,17 @@ fn a_bucket_allows_the_retentions_that_its_owner_is_allowed() {
     // Transfer the bucket to bob, who may lock objects for two days.
     bucket.machine.as_admin(|machine| {
         machine
-            .once(crate::model::ChangeUser { name: "bob".to_owned(), lock_days: Some(2), ..Default::default() })
+            .once(crate::model::ChangeUser {
+                name: "bob".to_owned(),
+                lock_days: Some(2),
+                ..Default::default()
+            })
             .unwrap();
         assert_eq!(
-            machine.once(crate::model::SetBucketOwner { bucket: id, owner: "bob".to_owned() }).unwrap().owner,
+            machine
+                .once(crate::model::SetBucketOwner { bucket: id, owner: "bob".to_owned() })
+                .unwrap()
+                .owner,
             "bob"
         );
     });

@@ -60,7 +60,9 @@ fn list_items(bucket: &Bucket, mut keys: KeySelection, has_versions: bool) -> Ve
 
     loop {
         let page = if has_versions {
-            access.list_versions(&ListVersions { keys: keys.clone(), after: after_version }).unwrap()
+            access
+                .list_versions(&ListVersions { keys: keys.clone(), after: after_version })
+                .unwrap()
         } else {
             access.list_objects(&ListObjects { keys: keys.clone() }).unwrap()
         };
@@ -122,7 +124,8 @@ proptest! {
                 }
             };
 
-            // Add the new version or delete marker to the model. A null version replaces the previous one.
+            // Add the new version or delete marker to the model. A null version replaces the
+            // previous one.
             prop_assert_eq!(new_version.is_some(), versioning != Versioning::Off);
             prop_assert_eq!(matches!(new_version, Some(ObjectVersion::Id(_))), versioning == Versioning::Enabled);
             let version = new_version.unwrap_or(ObjectVersion::Null);
@@ -158,17 +161,29 @@ proptest! {
 fn only_regular_files_and_kept_directories_are_objects() {
     let mut bucket = Bucket::new();
     let key = bucket.key("d/e/");
-    bucket.machine.once(PutDirectory { key, condition: Default::default(), extended: Default::default() }).unwrap();
+    bucket
+        .machine
+        .once(PutDirectory { key, condition: Default::default(), extended: Default::default() })
+        .unwrap();
 
     // Add a symbolic link, and a file whose name is not UTF-8.
     bucket.machine.signer = None;
     let link = NewInode::from(FileAttributes { file_type: FileType::Symlink, ..START.into() });
-    bucket.machine.send(Commit::whole(CommitTarget::Path(path("pics/link"), link), Expect::Any, 1)).unwrap();
-    bucket.machine.send(whole_at(FileName::new(&b"pics/caf\xe9"[..]).unwrap().into(), Expect::Any, 1)).unwrap();
+    bucket
+        .machine
+        .send(Commit::whole(CommitTarget::Path(path("pics/link"), link), Expect::Any, 1))
+        .unwrap();
+    bucket
+        .machine
+        .send(whole_at(FileName::new(&b"pics/caf\xe9"[..]).unwrap().into(), Expect::Any, 1))
+        .unwrap();
 
     // 212 is the first byte of the MD5 of empty content.
     assert_eq!(bucket.versions(), ["d/e/=212"]);
-    assert_eq!(["link", "d/", "d/e", "d/e/"].map(|key| bucket.open(key, None).is_ok()), [false, false, false, true]);
+    assert_eq!(
+        ["link", "d/", "d/e", "d/e/"].map(|key| bucket.open(key, None).is_ok()),
+        [false, false, false, true]
+    );
 
     assert_eq!([bucket.delete("link", None), bucket.delete("d/e/", None)], [Ok(None), Ok(None)]);
     assert!(bucket.versions().is_empty() && bucket.machine.stat("pics/link").is_ok());

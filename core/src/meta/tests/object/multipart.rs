@@ -6,17 +6,29 @@ use crate::range::FileSpan;
 
 impl Bucket {
     /// Stores a part of `size` bytes. Only its first 10 bytes are uploaded, and the rest is a hole.
-    pub(super) fn part(&mut self, upload: &Multipart, number: u16, size: u64) -> Result<FileInfo, Refusal> {
+    pub(super) fn part(
+        &mut self,
+        upload: &Multipart,
+        number: u16,
+        size: u64,
+    ) -> Result<FileInfo, Refusal> {
         let part = NewPart { upload: upload.clone(), number, digests: Some(digests(number as u8)) };
         let whole = Commit::whole(CommitTarget::Part(Box::new(part)), Expect::Any, size);
-        self.machine.as_admin(|machine| machine.send(Commit { ranges: EditedRange::all(size.min(10)), ..whole }))
+        self.machine.as_admin(|machine| {
+            machine.send(Commit { ranges: EditedRange::all(size.min(10)), ..whole })
+        })
     }
 
     /// Completes an upload with the parts that have these numbers.
     fn complete(&mut self, upload: &Multipart, numbers: &[u16]) -> Result<StoredObject, Refusal> {
         let parts = numbers.iter().map(|number| (*number, [*number as u8; 16])).collect();
         let condition = ObjectCondition::default();
-        self.machine.once(CompleteMultipart { upload: upload.clone(), parts, condition, digests: digests(99) })
+        self.machine.once(CompleteMultipart {
+            upload: upload.clone(),
+            parts,
+            condition,
+            digests: digests(99),
+        })
     }
 
     /// Lets the trash expire, and checks that no blob, part, upload or quota charge remains.
@@ -27,7 +39,13 @@ impl Bucket {
             self.machine.reclaim_all();
         }
 
-        let tables = [BLOBS.number(), PARTS.number(), VERSION_PARTS.number(), MULTIPARTS.number(), CHARGES.number()];
+        let tables = [
+            BLOBS.number(),
+            PARTS.number(),
+            VERSION_PARTS.number(),
+            MULTIPARTS.number(),
+            CHARGES.number(),
+        ];
         assert_eq!(tables.map(|table| self.machine.rows_of(table)), [0; 5]);
     }
 }
@@ -36,20 +54,28 @@ impl Bucket {
 fn completing_joins_the_listed_parts_and_frees_the_others() {
     let mut bucket = Bucket::versioned();
     let upload = bucket.start("d/a");
-    let blobs =
-        [(1, 1), (1, PART_BYTES_MIN), (2, 3), (7, 4)].map(|(number, size)| bucket.part(&upload, number, size).unwrap());
+    let blobs = [(1, 1), (1, PART_BYTES_MIN), (2, 3), (7, 4)]
+        .map(|(number, size)| bucket.part(&upload, number, size).unwrap());
 
     assert_eq!(bucket.complete(&upload, &[7, 1]), refused(BucketRefusal::PartOrder));
     assert_eq!(bucket.complete(&upload, &[1, 3]), refused(BucketRefusal::InvalidPart(3)));
     assert_eq!(bucket.complete(&upload, &[1, 2, 7]), refused(BucketRefusal::PartTooSmall(2)));
 
     let stored_object = bucket.complete(&upload, &[1, 7]).unwrap();
-    assert_eq!(bucket.complete(&upload, &[1, 7]), Ok(stored_object.clone()), "a repetition gets the same result");
+    assert_eq!(
+        bucket.complete(&upload, &[1, 7]),
+        Ok(stored_object.clone()),
+        "a repetition gets the same result"
+    );
     assert_eq!(bucket.part(&upload, 1, 0), refused(BucketRefusal::NoSuchUpload));
 
     let object = bucket.open("d/a", None).unwrap();
-    let parts = Vec::from_iter(object.parts.iter().map(|part| (part.number, part.offset, part.size)));
-    assert_eq!((object.part_count, parts), (2, vec![(1, 0, PART_BYTES_MIN), (2, PART_BYTES_MIN, 4)]));
+    let parts =
+        Vec::from_iter(object.parts.iter().map(|part| (part.number, part.offset, part.size)));
+    assert_eq!(
+        (object.part_count, parts),
+        (2, vec![(1, 0, PART_BYTES_MIN), (2, PART_BYTES_MIN, 4)])
+    );
 
     let extents = bucket.machine.all_extents(object.file.unwrap().revision()).unwrap();
     let spans = Vec::from_iter(extents.iter().map(Extent::span));
@@ -77,7 +103,9 @@ fn parts_are_freed_in_pages_however_their_upload_ends() {
 
         match ending {
             0 => bucket.machine.once(AbortMultipart { upload }).unwrap(),
-            1 => bucket.machine.once(RemoveBucket { bucket: bucket.id, keeps_files: false }).unwrap(),
+            1 => {
+                bucket.machine.once(RemoveBucket { bucket: bucket.id, keeps_files: false }).unwrap()
+            }
             _ => {
                 assert_eq!(bucket.machine.rows_of(MULTIPARTS.number()), 1);
                 bucket.machine.wait(1);
@@ -94,7 +122,10 @@ fn parts_are_freed_in_pages_however_their_upload_ends() {
 fn parts_count_against_the_quota_once() {
     let mut bucket = Bucket::new();
     let change = Quota { bytes: Some(15), files: None }.into();
-    bucket.machine.as_admin(|machine| machine.once(SetQuota { target: by_name("pics"), change })).unwrap();
+    bucket
+        .machine
+        .as_admin(|machine| machine.once(SetQuota { target: by_name("pics"), change }))
+        .unwrap();
 
     let upload = bucket.start("a");
     bucket.part(&upload, 1, 10).unwrap();
@@ -118,9 +149,16 @@ fn uploads_are_listed_by_key_and_age() {
     let uploads = ["b", "a", "d/x", "a", "d/y"].map(|key| bucket.start(key));
     let list = |after: &str, upload| {
         let keys = KeySelection { after: after.to_owned(), ..bucket.keys("", "/", 9) };
-        let items = bucket.machine.access().list_multiparts(&ListMultiparts { keys, after: upload }).unwrap().items;
+        let items = bucket
+            .machine
+            .access()
+            .list_multiparts(&ListMultiparts { keys, after: upload })
+            .unwrap()
+            .items;
         Vec::from_iter(
-            items.into_iter().map(|item| if let KeyItem::One(summary) = item { Some(summary.id) } else { None }),
+            items
+                .into_iter()
+                .map(|item| if let KeyItem::One(summary) = item { Some(summary.id) } else { None }),
         )
     };
     let [b, first, _, second, _] = uploads.map(|upload| Some(upload.id));
@@ -137,7 +175,9 @@ fn the_upload_of_a_killed_gateway_expires_long_before_one_that_can_be_resumed() 
     machine.as_admin(|machine| machine.open(2, "pics/plain"));
     machine.signer = None;
 
-    for (wait, expired) in [(crate::limit::UPLOAD_EXPIRY_MIN_MS - 1000, vec![]), (1000, vec![UploadNonce(1)])] {
+    for (wait, expired) in
+        [(crate::limit::UPLOAD_EXPIRY_MIN_MS - 1000, vec![]), (1000, vec![UploadNonce(1)])]
+    {
         machine.now += wait;
         machine.apply(Tick).unwrap();
         assert_eq!(expired_uploads(&machine.state, false, None).unwrap().0, expired);
@@ -148,7 +188,10 @@ fn the_upload_of_a_killed_gateway_expires_long_before_one_that_can_be_resumed() 
 fn replacing_an_object_in_parts_needs_no_more_quota_than_one_put() {
     let mut bucket = Bucket::new();
     let change = Quota { bytes: Some(15), files: None }.into();
-    bucket.machine.as_admin(|machine| machine.once(SetQuota { target: by_name("pics"), change })).unwrap();
+    bucket
+        .machine
+        .as_admin(|machine| machine.once(SetQuota { target: by_name("pics"), change }))
+        .unwrap();
     bucket.store(CommitTarget::Object(Box::new(bucket.object("a", 7))), 10).unwrap();
 
     let other = bucket.start("b");
@@ -156,6 +199,9 @@ fn replacing_an_object_in_parts_needs_no_more_quota_than_one_put() {
     assert!(matches!(bucket.part(&other, 1, 10), Err(Refusal::QuotaExceeded(_))));
 
     bucket.part(&upload, 1, 10).unwrap();
-    assert!(matches!(bucket.part(&upload, 2, 10), Err(Refusal::QuotaExceeded(_))), "the credit is given once");
+    assert!(
+        matches!(bucket.part(&upload, 2, 10), Err(Refusal::QuotaExceeded(_))),
+        "the credit is given once"
+    );
     bucket.complete(&upload, &[1]).unwrap();
 }

@@ -86,7 +86,8 @@ fn a_user_who_removes_many_buckets_frees_only_its_own_oldest_names() {
     }
 
     machine.signer = machine.add_signer("bob");
-    let is_free = ["oldest", "used-again", "newest"].map(|name| create_and_remove(&mut machine, name).is_ok());
+    let is_free = ["oldest", "used-again", "newest"]
+        .map(|name| create_and_remove(&mut machine, name).is_ok());
     assert_eq!(is_free, [true, false, false]);
 }
 
@@ -121,10 +122,16 @@ fn a_home_is_not_put_where_another_user_has_rights() {
 fn before_the_upgrade_is_finalized_the_leader_protects_homes() {
     let mut machine = with_eve(FormatLevel::FIRST);
     let create = machine.key(1).of(new_bucket("home"));
-    assert_eq!(query(machine.access().check_bucket_name(&create)), refused(BucketRefusal::NameReserved));
+    assert_eq!(
+        query(machine.access().check_bucket_name(&create)),
+        refused(BucketRefusal::NameReserved)
+    );
     machine.apply(create.clone()).expect("release 0.1.0 has allowed this");
     assert_eq!(query(machine.access().check_bucket_name(&create)), Ok(()));
 
     machine.signer = None;
-    assert!(matches!(query(machine.access().check_home(&with_home("bob", "home/bob"))), Err(Refusal::HomeShared(_))));
+    assert!(matches!(
+        query(machine.access().check_home(&with_home("bob", "home/bob"))),
+        Err(Refusal::HomeShared(_))
+    ));
 }

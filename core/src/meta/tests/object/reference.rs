@@ -1,4 +1,5 @@
-//! Checks that every kind of blob reference is named, listed, counted, changed, abandoned and recovered.
+//! Checks that every kind of blob reference is named, listed, counted, changed, abandoned and
+//! recovered.
 
 use super::super::recovery::recover;
 use super::*;
@@ -20,12 +21,15 @@ struct Fixture {
 impl Fixture {
     /// Creates a reference of this kind with the key `d/a`. No other reference has any bytes.
     fn new(kind: ReferenceKind) -> Fixture {
-        let mut bucket = if kind == ReferenceKind::OlderVersion { Bucket::versioned() } else { Bucket::new() };
+        let mut bucket =
+            if kind == ReferenceKind::OlderVersion { Bucket::versioned() } else { Bucket::new() };
         bucket.machine.signer = None;
         let change = Quota { bytes: Some(1 << 30), files: None }.into();
         bucket.machine.once(SetQuota { target: by_name("pics"), change }).unwrap();
 
-        let store_file = |bucket: &mut Bucket| bucket.machine.send(whole("pics/d/a", Expect::Any, BYTES)).unwrap();
+        let store_file = |bucket: &mut Bucket| {
+            bucket.machine.send(whole("pics/d/a", Expect::Any, BYTES)).unwrap()
+        };
         let (role, file) = match kind {
             ReferenceKind::File => (ReferenceRole::File, store_file(&mut bucket)),
             ReferenceKind::OlderVersion => {
@@ -41,7 +45,14 @@ impl Fixture {
                 let file = store_file(&mut bucket);
                 let machine = &mut bucket.machine;
                 let session = machine.once(OpenSession { label: String::new() }).unwrap();
-                machine.apply(SetClaim { session, inode: file.inode, number: 1, locks: Some(Vec::new()) }).unwrap();
+                machine
+                    .apply(SetClaim {
+                        session,
+                        inode: file.inode,
+                        number: 1,
+                        locks: Some(Vec::new()),
+                    })
+                    .unwrap();
 
                 // After the grace period, only the session's claim keeps the file.
                 machine.remove("pics/d/a");
@@ -61,12 +72,16 @@ impl Fixture {
             ReferenceKind::Snapshot => {
                 let file = store_file(&mut bucket);
                 let machine = &mut bucket.machine;
-                let id = ReferenceId::Snapshot(file.inode, machine.take("pics", "s").unwrap().number);
+                let id =
+                    ReferenceId::Snapshot(file.inode, machine.take("pics", "s").unwrap().number);
                 machine.remove("pics/d/a");
                 machine.expire_all();
 
-                let reference =
-                    BlobReference { name: name("pics/.snapshots/s/d/a"), role: ReferenceRole::Snapshot, id };
+                let reference = BlobReference {
+                    name: name("pics/.snapshots/s/d/a"),
+                    role: ReferenceRole::Snapshot,
+                    id,
+                };
                 return Fixture { bucket, reference, blob: file.blob.unwrap() };
             }
             ReferenceKind::Upload => {
@@ -75,7 +90,10 @@ impl Fixture {
                 let reports = vec![report(0, 1, vec![chunk(0, BYTES as u32, 0, &[1, 2])])];
                 bucket
                     .machine
-                    .allocate(AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) }, &[1, 2, 3])
+                    .allocate(
+                        AllocateGroup { reports, ..allocate_request(blob, 1, 0, 1) },
+                        &[1, 2, 3],
+                    )
                     .unwrap();
 
                 let reference = BlobReference {
@@ -87,10 +105,21 @@ impl Fixture {
             }
         };
 
-        let make_id = if kind == ReferenceKind::Displaced { ReferenceId::Displaced } else { ReferenceId::Version };
-        let reference_name =
-            if kind == ReferenceKind::Held { format!("pics/#{}", file.inode) } else { "pics/d/a".to_owned() };
-        let reference = BlobReference { name: name(&reference_name), role, id: make_id(file.inode, file.commit) };
+        let make_id = if kind == ReferenceKind::Displaced {
+            ReferenceId::Displaced
+        } else {
+            ReferenceId::Version
+        };
+        let reference_name = if kind == ReferenceKind::Held {
+            format!("pics/#{}", file.inode)
+        } else {
+            "pics/d/a".to_owned()
+        };
+        let reference = BlobReference {
+            name: name(&reference_name),
+            role,
+            id: make_id(file.inode, file.commit),
+        };
         Fixture { bucket, reference, blob: file.blob.unwrap() }
     }
 
@@ -106,22 +135,35 @@ impl Fixture {
 
     /// Counts the replicas as if all storage nodes were dead.
     fn count(&self, without: Option<NodeId>) -> CountedCopies {
-        self.bucket.machine.access().count_copies(CountCopies { without, after: None }, &BTreeMap::new()).unwrap()
+        self.bucket
+            .machine
+            .access()
+            .count_copies(CountCopies { without, after: None }, &BTreeMap::new())
+            .unwrap()
     }
 
     fn set_copies(&mut self, copies: Option<u8>) -> Result<(), Refusal> {
-        self.bucket.machine.once(SetReferenceCopies { reference: self.reference.id, copies }).map(drop)
+        self.bucket
+            .machine
+            .once(SetReferenceCopies { reference: self.reference.id, copies })
+            .map(drop)
     }
 
     /// Asks to abandon the reference as lost, while only the nodes in `present` are alive.
     fn give_up(&mut self, present: &[u64]) -> Result<ReferenceFate, Refusal> {
         let request = GiveUp { reference: self.reference.id, lost: (self.blob, GroupIndex(0)) };
-        Ok(self.bucket.machine.once(AbandonReference { request, present: ids(present).into_iter().collect() })?.fate)
+        Ok(self
+            .bucket
+            .machine
+            .once(AbandonReference { request, present: ids(present).into_iter().collect() })?
+            .fate)
     }
 
     /// Sets or lifts a legal hold on the reference, which must be an older version.
     fn lock(&mut self, is_held: bool) {
-        let ReferenceRole::OlderVersion(version) = self.reference.role else { panic!("it is a version") };
+        let ReferenceRole::OlderVersion(version) = self.reference.role else {
+            panic!("it is a version")
+        };
 
         self.bucket.change(BucketChange::Locking(Locking::default())).unwrap();
         let key = self.bucket.key("d/a");
@@ -130,7 +172,8 @@ impl Fixture {
     }
 }
 
-/// Lists all references of one kind whose names start with `prefix`, or equal it if `is_whole` is set.
+/// Lists all references of one kind whose names start with `prefix`, or equal it if `is_whole` is
+/// set.
 fn all_references(
     machine: &Machine,
     kind: ReferenceKind,
@@ -171,12 +214,18 @@ fn why_and_fsck_name_every_reference() {
         };
 
         let CountedCopies { totals, files, others, .. } = fixture.count(None);
-        assert_eq!((totals.unavailable, fixture.need().0 == FileStatus::Visible), (raises_alarm.into(), raises_alarm));
+        assert_eq!(
+            (totals.unavailable, fixture.need().0 == FileStatus::Visible),
+            (raises_alarm.into(), raises_alarm)
+        );
         let list = if raises_alarm { files } else { others.0 };
         let [file] = &list[..] else { panic!("{kind:?} is listed once") };
         assert_eq!(file.reference(), Some(&fixture.reference));
         let at_level_1 = FileAtRisk { found: None.into(), ..file.clone() }.to_string();
-        assert!(kind == ReferenceKind::Displaced || at_level_1 == fixture.reference.to_string(), "{at_level_1}");
+        assert!(
+            kind == ReferenceKind::Displaced || at_level_1 == fixture.reference.to_string(),
+            "{at_level_1}"
+        );
         assert_eq!(
             fixture.count(Some(NodeId(1))).files[0].reference(),
             Some(&fixture.reference),
@@ -204,18 +253,30 @@ fn verify_finds_the_chunks_of_every_reference() {
         }
 
         let has_name = !matches!(kind, ReferenceKind::Held | ReferenceKind::Displaced);
-        let by_name = ["pics/d/a", "pics/d/"].map(|text| all_references(&machine, kind, text, true).unwrap().len());
+        let by_name = ["pics/d/a", "pics/d/"]
+            .map(|text| all_references(&machine, kind, text, true).unwrap().len());
         assert_eq!(by_name, [has_name.into(), 0], "{kind:?}");
 
-        let blobs =
-            machine.access().list_kept_blobs(&ListKeptBlobs { reference: reference.id, after: None }).unwrap().blobs;
-        assert_eq!(Vec::from_iter(blobs.iter().map(|kept_blob| (kept_blob.number, kept_blob.size))), [(blob, BYTES)]);
+        let blobs = machine
+            .access()
+            .list_kept_blobs(&ListKeptBlobs { reference: reference.id, after: None })
+            .unwrap()
+            .blobs;
+        assert_eq!(
+            Vec::from_iter(blobs.iter().map(|kept_blob| (kept_blob.number, kept_blob.size))),
+            [(blob, BYTES)]
+        );
 
         let groups = match reference.id.inode() {
-            Some(inode) => {
-                query(machine.access().locate(&LocateGroups { inode, blob, first: GroupIndex(0), limit: 1 }))
-            }
-            None => query(machine.access().locate_open_blob(&LocateOpenBlob { blob, first: GroupIndex(0) })),
+            Some(inode) => query(machine.access().locate(&LocateGroups {
+                inode,
+                blob,
+                first: GroupIndex(0),
+                limit: 1,
+            })),
+            None => query(
+                machine.access().locate_open_blob(&LocateOpenBlob { blob, first: GroupIndex(0) }),
+            ),
         };
         assert_eq!(groups.unwrap()[0].chunks.len(), 1);
     }
@@ -236,12 +297,20 @@ fn references_are_listed_read_and_changed_only_with_rights() {
             all_references(&fixture.bucket.machine, kind, "pics/", false),
             Err(Refusal::AccessDenied { .. })
         ));
-        assert_eq!(query(fixture.bucket.machine.access().list_kept_blobs(&blobs)), Err(Refusal::NotFound));
+        assert_eq!(
+            query(fixture.bucket.machine.access().list_kept_blobs(&blobs)),
+            Err(Refusal::NotFound)
+        );
 
         fixture.bucket.machine.user = "bob";
-        let [item] = &all_references(&fixture.bucket.machine, kind, "", false).unwrap()[..] else { panic!("{kind:?}") };
+        let [item] = &all_references(&fixture.bucket.machine, kind, "", false).unwrap()[..] else {
+            panic!("{kind:?}")
+        };
         let may_read = kind != ReferenceKind::Upload;
-        assert_eq!([item.may_read, fixture.bucket.machine.access().list_kept_blobs(&blobs).is_ok()], [may_read; 2]);
+        assert_eq!(
+            [item.may_read, fixture.bucket.machine.access().list_kept_blobs(&blobs).is_ok()],
+            [may_read; 2]
+        );
         assert!(fixture.set_copies(Some(1)).is_err());
         assert_eq!(fixture.give_up(&[]), Err(Refusal::NotPermitted));
     }
@@ -250,15 +319,23 @@ fn references_are_listed_read_and_changed_only_with_rights() {
 #[test]
 fn quotas_and_du_count_every_reference_as_the_list_says() {
     for kind in ReferenceKind::ALL {
-        let reply =
-            Fixture::new(kind).bucket.machine.access().show_usage(&ShowUsage { target: by_name("pics") }).unwrap();
+        let reply = Fixture::new(kind)
+            .bucket
+            .machine
+            .access()
+            .show_usage(&ShowUsage { target: by_name("pics") })
+            .unwrap();
 
         let expected = match kind.quota_effect() {
             QuotaEffect::Used => [BYTES, 0],
             QuotaEffect::Reserved => [0, BYTES],
             QuotaEffect::Exempt => [0, 0],
         };
-        assert_eq!([reply.quotas[0].used.bytes, reply.quotas[0].reserved.bytes], expected, "{kind:?}");
+        assert_eq!(
+            [reply.quotas[0].used.bytes, reply.quotas[0].reserved.bytes],
+            expected,
+            "{kind:?}"
+        );
 
         let UnnamedUsage { kept_bytes, reserved_bytes, trash_bytes } = reply.usage.unnamed.unwrap();
         assert_eq!([reply.usage.stored_bytes + kept_bytes, reserved_bytes], expected, "{kind:?}");
@@ -271,7 +348,11 @@ fn every_reference_follows_replication_or_goes_without_holding_up_a_drain() {
     for kind in ReferenceKind::ALL {
         let mut fixture = Fixture::new(kind);
         fixture.bucket.machine.register(4, 4, 4).unwrap();
-        fixture.bucket.machine.once(SetReplication { target: by_name("pics"), copies: Some(4) }).unwrap();
+        fixture
+            .bucket
+            .machine
+            .once(SetReplication { target: by_name("pics"), copies: Some(4) })
+            .unwrap();
 
         if kind.follows_replication() {
             for (requested_copies, copies) in [(Some(1), 1), (None, 4)] {
@@ -282,7 +363,11 @@ fn every_reference_follows_replication_or_goes_without_holding_up_a_drain() {
             assert_eq!(fixture.set_copies(None), Err(Refusal::NotFound));
         }
 
-        fixture.bucket.machine.once(SetNodeMode { node: NodeId(4), mode: NodeMode::Draining }).unwrap();
+        fixture
+            .bucket
+            .machine
+            .once(SetNodeMode { node: NodeId(4), mode: NodeMode::Draining })
+            .unwrap();
         let is_permanent = match kind {
             ReferenceKind::File | ReferenceKind::OlderVersion => true,
             ReferenceKind::Part
@@ -301,7 +386,10 @@ fn a_locked_version_gets_more_copies_and_never_fewer() {
     let mut fixture = Fixture::new(ReferenceKind::OlderVersion);
     fixture.set_copies(Some(2)).unwrap();
     fixture.lock(true);
-    assert_eq!([Some(1), None].map(|copies| fixture.set_copies(copies)), [refused(BucketRefusal::Locked), Ok(())]);
+    assert_eq!(
+        [Some(1), None].map(|copies| fixture.set_copies(copies)),
+        [refused(BucketRefusal::Locked), Ok(())]
+    );
     assert_eq!(fixture.need().1, 3);
 }
 
@@ -312,7 +400,9 @@ fn the_copies_of_a_blob_fall_when_its_most_demanding_reference_goes() {
         let file = machine.upload("wide", 1);
         machine.send(copy_of(&file, "thin", Expect::Absent)).unwrap();
         machine.once(SetReplication { target: by_name("thin"), copies: Some(1) }).unwrap();
-        let copies = |machine: &Machine| BLOBS.referred(&machine.state, file.blob.unwrap()).unwrap().copies();
+        let copies = |machine: &Machine| {
+            BLOBS.referred(&machine.state, file.blob.unwrap()).unwrap().copies()
+        };
 
         machine.remove("wide");
         assert_eq!(copies(&machine), 3, "it can be restored");
@@ -323,10 +413,10 @@ fn the_copies_of_a_blob_fall_when_its_most_demanding_reference_goes() {
     }
 }
 
-/// Counts the deleted files in the trash. Reads the inodes, because a listing of the trash includes older versions.
+/// Counts the deleted files in the trash. Reads the inodes, because a listing of the trash includes
+/// older versions.
 fn deleted_files(fixture: &Fixture) -> usize {
-    let is_deleted =
-        |record: &InodeRecord| matches!(record.place, InodePlace::Trash(key) if key.retention == Retention::Grace);
+    let is_deleted = |record: &InodeRecord| matches!(record.place, InodePlace::Trash(key) if key.retention == Retention::Grace);
     let inodes = INODES.range(..).rows(&fixture.bucket.machine.state, usize::MAX).unwrap();
     inodes.iter().filter(|(_, record)| record.version().is_some() && is_deleted(record)).count()
 }
@@ -342,21 +432,28 @@ fn every_reference_can_be_given_up_if_it_is_lost() {
         let fate = match kind {
             ReferenceKind::File | ReferenceKind::OlderVersion => ReferenceFate::Deleted,
             ReferenceKind::Part | ReferenceKind::Upload => ReferenceFate::Discarded,
-            ReferenceKind::Held | ReferenceKind::Trash | ReferenceKind::Displaced => ReferenceFate::Expires,
+            ReferenceKind::Held | ReferenceKind::Trash | ReferenceKind::Displaced => {
+                ReferenceFate::Expires
+            }
             ReferenceKind::Snapshot => ReferenceFate::InSnapshot,
         };
         assert_eq!(fixture.give_up(&[3]), Ok(fate));
 
-        let unavailable_chunks = [None, Some(NodeId(1))].map(|without| fixture.count(without).totals.unavailable);
+        let unavailable_chunks =
+            [None, Some(NodeId(1))].map(|without| fixture.count(without).totals.unavailable);
         assert_eq!(unavailable_chunks, [0, (kind == ReferenceKind::Displaced).into()], "{kind:?}");
         assert_eq!(
             deleted_files(&fixture),
-            matches!(fate, ReferenceFate::Deleted) as usize + (kind == ReferenceKind::Trash) as usize
+            matches!(fate, ReferenceFate::Deleted) as usize
+                + (kind == ReferenceKind::Trash) as usize
         );
 
         fixture.bucket.machine.wait(delete_grace_ms());
         fixture.bucket.machine.reclaim_all();
-        assert_eq!(fixture.bucket.machine.rows_of(GIVEN_UP.number()), (kind == ReferenceKind::Held).into());
+        assert_eq!(
+            fixture.bucket.machine.rows_of(GIVEN_UP.number()),
+            (kind == ReferenceKind::Held).into()
+        );
     }
 }
 
@@ -368,13 +465,26 @@ fn a_locked_version_that_is_given_up_stays_and_is_repaired() {
 
     fixture.bucket.machine.wait(delete_grace_ms());
     fixture.bucket.machine.reclaim_all();
-    assert_eq!((fixture.references(), fixture.need()), (vec![fixture.reference.clone()], (FileStatus::Removed, 3)));
+    assert_eq!(
+        (fixture.references(), fixture.need()),
+        (vec![fixture.reference.clone()], (FileStatus::Removed, 3))
+    );
     assert!(fixture.count(None).others[0].is_given_up());
 
     let drain = |live: &[u64]| {
-        let live = ids(live).into_iter().map(|node| (node, (NodeMode::Draining, Default::default()))).collect();
+        let live = ids(live)
+            .into_iter()
+            .map(|node| (node, (NodeMode::Draining, Default::default())))
+            .collect();
         let request = CountCopies { without: Some(NodeId(1)), after: None };
-        fixture.bucket.machine.access().count_copies(request, &live).unwrap().totals.under_replicated
+        fixture
+            .bucket
+            .machine
+            .access()
+            .count_copies(request, &live)
+            .unwrap()
+            .totals
+            .under_replicated
     };
     assert_eq!([drain(&[]), drain(&[1])], [0, 1], "a copy that returns counts again");
 
@@ -388,7 +498,9 @@ fn giving_up_one_reference_does_not_silence_another() {
     let file = fixture.bucket.machine.stat("pics/d/a").unwrap();
     fixture.bucket.machine.link(file.inode, "pics/link").unwrap();
     fixture.bucket.machine.send(copy_of(&file, "copy", Expect::Absent)).unwrap();
-    let names_at_risk = |fixture: &Fixture| Vec::from_iter(fixture.count(None).files.iter().map(ToString::to_string));
+    let names_at_risk = |fixture: &Fixture| {
+        Vec::from_iter(fixture.count(None).files.iter().map(ToString::to_string))
+    };
 
     fixture.give_up(&[]).unwrap();
     assert_eq!(names_at_risk(&fixture), ["pics/link", "copy"]);
@@ -465,8 +577,11 @@ fn versions_and_parts_from_level_1_are_listed_in_pages_and_get_their_keys_after_
     // Changing a reference needs level 2, and the index that is built after the upgrade.
     let blob = file.blob.unwrap();
     let id = ReferenceId::Version(file.inode, file.commit);
-    let reference =
-        BlobReference { name: name("pics/z"), role: ReferenceRole::OlderVersion(ObjectVersion::Id(file.commit)), id };
+    let reference = BlobReference {
+        name: name("pics/z"),
+        role: ReferenceRole::OlderVersion(ObjectVersion::Id(file.commit)),
+        id,
+    };
     let mut fixture = Fixture { bucket, reference, blob };
     assert!(matches!(fixture.set_copies(Some(1)), Err(Refusal::LevelTooLow { .. })));
 
@@ -476,5 +591,8 @@ fn versions_and_parts_from_level_1_are_listed_in_pages_and_get_their_keys_after_
     fixture.bucket.machine.reclaim_all();
     consistency::check(&fixture.bucket.machine.state);
     assert_eq!(fixture.bucket.machine.rows_of(KEPT_AS.number()), 2 * many);
-    assert_eq!((fixture.set_copies(Some(1)), fixture.references()), (Ok(()), vec![fixture.reference.clone()]));
+    assert_eq!(
+        (fixture.set_copies(Some(1)), fixture.references()),
+        (Ok(()), vec![fixture.reference.clone()])
+    );
 }

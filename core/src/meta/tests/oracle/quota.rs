@@ -1,4 +1,5 @@
-//! Random histories with changing quotas. The model knows no quotas, and only serves to build the requests.
+//! Random histories with changing quotas. The model knows no quotas, and only serves to build the
+//! requests.
 
 use super::super::super::inode::usage::QuotaUsage;
 use super::*;
@@ -17,11 +18,8 @@ struct ScheduledQuota {
 fn changes() -> impl Strategy<Value = Vec<ScheduledQuota>> {
     let limit = |end| prop::option::weighted(0.7, 0..end);
     let quota = (limit(400_u64), limit(12_u64)).prop_map(|(bytes, files)| Quota { bytes, files });
-    let change = (0_usize..50, any::<Index>(), quota).prop_map(|(position, directory, quota)| ScheduledQuota {
-        position,
-        directory,
-        quota,
-    });
+    let change = (0_usize..50, any::<Index>(), quota)
+        .prop_map(|(position, directory, quota)| ScheduledQuota { position, directory, quota });
     vec(change, 1..10)
 }
 
@@ -29,15 +27,21 @@ fn changes() -> impl Strategy<Value = Vec<ScheduledQuota>> {
 fn is_exempt(command: &Command) -> bool {
     match command {
         Command::CheckedCommit(commit) => commit.mode == CommitMode::Merge,
-        command => matches!(command, Command::DeleteFile(_) | Command::DeleteFiles(_) | Command::ReclaimSpace(_)),
+        command => matches!(
+            command,
+            Command::DeleteFile(_) | Command::DeleteFiles(_) | Command::ReclaimSpace(_)
+        ),
     }
 }
 
 /// Tries to set a quota on the selected directory, and ignores a refusal.
 fn try_set_quota(machine: &mut Machine, change: &ScheduledQuota) {
     let inodes = INODES.range(..).rows(&machine.state, 1000).unwrap();
-    let mut directories: Vec<_> =
-        inodes.iter().filter(|(_, record)| record.directory().is_some()).map(|(id, _)| *id).collect();
+    let mut directories: Vec<_> = inodes
+        .iter()
+        .filter(|(_, record)| record.directory().is_some())
+        .map(|(id, _)| *id)
+        .collect();
     directories.push(InodeId::ROOT);
 
     let target = FileTarget::Inode(*change.directory.get(&directories));
@@ -45,7 +49,10 @@ fn try_set_quota(machine: &mut Machine, change: &ScheduledQuota) {
 }
 
 /// Plays a history, and checks the usage of every quota after each step.
-fn check_history_with_quotas(steps: &[Step], changes: &[ScheduledQuota]) -> Result<(), TestCaseError> {
+fn check_history_with_quotas(
+    steps: &[Step],
+    changes: &[ScheduledQuota],
+) -> Result<(), TestCaseError> {
     let mut run = Run::new();
     let reserve = run.entry(&Step::Reserve);
     run.model.apply(&reserve).unwrap();
@@ -66,7 +73,9 @@ fn check_history_with_quotas(steps: &[Step], changes: &[ScheduledQuota]) -> Resu
         match run.machine.execute(entry.clone()) {
             Ok(Outcome::SetQuota(_)) => {}
             Ok(_) => drop(run.model.apply(&entry)),
-            Err(refusal) => prop_assert!(!matches!(refusal, Refusal::QuotaExceeded(_)) || !is_deletion(&entry.command)),
+            Err(refusal) => prop_assert!(
+                !matches!(refusal, Refusal::QuotaExceeded(_)) || !is_deletion(&entry.command)
+            ),
         }
         consistency::check(&run.machine.state);
 
@@ -74,8 +83,14 @@ fn check_history_with_quotas(steps: &[Step], changes: &[ScheduledQuota]) -> Resu
         for (directory, quota) in QUOTAS.range(..).rows(&run.machine.state, 1000).unwrap() {
             let old = QuotaUsage::read(&before, directory).unwrap().used;
             let new = QuotaUsage::read(&run.machine.state, directory).unwrap().used;
-            let fits = |kind| quota.limit(kind).is_none_or(|limit| new.of(kind) <= old.of(kind).max(limit.into()));
-            prop_assert!(is_exempt(&entry.command) || QuotaKind::ALL.into_iter().all(fits), "{}", entry);
+            let fits = |kind| {
+                quota.limit(kind).is_none_or(|limit| new.of(kind) <= old.of(kind).max(limit.into()))
+            };
+            prop_assert!(
+                is_exempt(&entry.command) || QuotaKind::ALL.into_iter().all(fits),
+                "{}",
+                entry
+            );
         }
     }
     Ok(())
@@ -84,7 +99,10 @@ fn check_history_with_quotas(steps: &[Step], changes: &[ScheduledQuota]) -> Resu
 fn is_deletion(command: &Command) -> bool {
     matches!(
         command,
-        Command::DeleteFile(_) | Command::DeleteFiles(_) | Command::RemoveDirectory(_) | Command::Purge(_)
+        Command::DeleteFile(_)
+            | Command::DeleteFiles(_)
+            | Command::RemoveDirectory(_)
+            | Command::Purge(_)
     )
 }
 

@@ -6,7 +6,9 @@ use super::super::small_file::small;
 use super::step::{Change, Expectation, NAMES, Place, ReportedChunk, Reports, Step};
 use super::*;
 use crate::id::CommitNumber;
-use crate::wire::membership::{CopyOrder, CopyReason, LateReport, OrderMark, OrderOutcome, Receipt};
+use crate::wire::membership::{
+    CopyOrder, CopyReason, LateReport, OrderMark, OrderOutcome, Receipt,
+};
 use proptest::sample::Index;
 
 /// The size of source files in bytes, in uploads that state a size.
@@ -30,7 +32,10 @@ impl Run {
     /// Builds the log entry for a step.
     pub fn entry(&self, step: &Step) -> Entry {
         if let Step::Again { step } = step {
-            return Entry { time: ClusterTime(self.machine.now), ..step.get(&self.machine.log).clone() };
+            return Entry {
+                time: ClusterTime(self.machine.now),
+                ..step.get(&self.machine.log).clone()
+            };
         }
         self.machine.entry(self.proposal(step))
     }
@@ -57,7 +62,13 @@ impl Run {
         let mut late_reports = Vec::new();
         for GroupReport { epoch, chunks, .. } in self.group_reports(nonce, reports) {
             for ChunkReport { index, length, checksum, holders, .. } in chunks {
-                late_reports.push(LateReport { chunk: chunk_id(blob, index), epoch, length, checksum, holders });
+                late_reports.push(LateReport {
+                    chunk: chunk_id(blob, index),
+                    epoch,
+                    length,
+                    checksum,
+                    holders,
+                });
             }
         }
         late_reports
@@ -72,7 +83,10 @@ impl Run {
 
         match step {
             Step::Create { nonce, name, empty, sized, target, nodes } => {
-                let request = CreateBlob { target: target(path(NAMES[*name])), ..create_request((*nonce).into(), "a") };
+                let request = CreateBlob {
+                    target: target(path(NAMES[*name])),
+                    ..create_request((*nonce).into(), "a")
+                };
                 let nodes = if *empty { vec![] } else { nodes.clone() };
                 let size_hint = if *empty { Some(0) } else { sized.then_some(SIZE) };
                 CreateUpload::new(CreateBlob { size_hint, ..request }, nodes, RANDOM).into()
@@ -82,19 +96,27 @@ impl Run {
                 TakeOverUpload { target: target(path(NAMES[*name])), ..request }.into()
             }
             Step::Allocate { nonce, group, raise, nodes, reports } => {
-                let request = allocate_request(self.blob_of(*nonce), (*nonce).into(), *group, 1 + raise);
-                let request = AllocateGroup { reports: self.group_reports(*nonce, reports), ..request };
+                let request =
+                    allocate_request(self.blob_of(*nonce), (*nonce).into(), *group, 1 + raise);
+                let request =
+                    AllocateGroup { reports: self.group_reports(*nonce, reports), ..request };
                 PlaceGroup::new(request, nodes.clone()).into()
             }
             Step::Commit { nonce, complete, size, expect, reports } => {
                 let blob = self.blob_of(*nonce);
                 let upload = model.uploads.get(&blob);
                 let size = if *complete { upload.map_or(0, |upload| upload.size()) } else { *size };
-                let target = upload.map_or(UploadTarget::Create(path("a")), |upload| upload.request.target.clone());
-                let mode =
-                    if matches!(target, UploadTarget::Append(_)) { CommitMode::Append } else { CommitMode::Replace };
+                let target = upload.map_or(UploadTarget::Create(path("a")), |upload| {
+                    upload.request.target.clone()
+                });
+                let mode = if matches!(target, UploadTarget::Append(_)) {
+                    CommitMode::Append
+                } else {
+                    CommitMode::Replace
+                };
 
-                let commit = Commit { mode, ..whole_at(path_of(&target).clone(), Expect::Any, size) };
+                let commit =
+                    Commit { mode, ..whole_at(path_of(&target).clone(), Expect::Any, size) };
                 let reports = self.group_reports(*nonce, reports);
                 let upload = CheckedUpload::Open(finished(blob, (*nonce).into(), size, reports));
                 key.of(self.expecting(commit, expect).with_upload(Some(upload))).into()
@@ -103,10 +125,17 @@ impl Run {
             Step::Store { nonce, name, expect, nodes, chunk } => {
                 let upload = chunk.as_ref().map(|Reports { fitted, report }| {
                     let first_chunk = &report.chunks[0];
-                    let holders =
-                        if *fitted { nodes.iter().copied().take(2).collect() } else { first_chunk.holders.clone() };
-                    let chunk = ChunkReport { index: ChunkIndex(0), holders, ..first_chunk.clone() };
-                    let nodes = nodes.iter().map(|node| PlacedNode { node: *node, generation: 0 }).collect();
+                    let holders = if *fitted {
+                        nodes.iter().copied().take(2).collect()
+                    } else {
+                        first_chunk.holders.clone()
+                    };
+                    let chunk =
+                        ChunkReport { index: ChunkIndex(0), holders, ..first_chunk.clone() };
+                    let nodes = nodes
+                        .iter()
+                        .map(|node| PlacedNode { node: *node, generation: 0 })
+                        .collect();
                     SmallBlob { nodes, chunk, ..self.small_blob((*nonce).into()) }
                 });
 
@@ -118,28 +147,51 @@ impl Run {
             Step::Change { change, pieces, expect } => {
                 let commit = self.expecting(self.change(change, pieces), expect);
                 let bytes = uploaded_bytes(&commit.ranges) as u32;
-                let blob = SmallBlob { chunk: chunk(0, bytes, 0, &[1, 2]), ..self.small_blob(log_length as u64) };
+                let blob = SmallBlob {
+                    chunk: chunk(0, bytes, 0, &[1, 2]),
+                    ..self.small_blob(log_length as u64)
+                };
                 key.of(commit.with_upload((bytes > 0).then(|| CheckedUpload::Small(Box::new(blob))))).into()
             }
             Step::Delete { place, expected } => key
-                .of(DeleteFile { path: self.path(place), expected: expected.as_ref().map(|inode| self.inode(inode)) })
+                .of(DeleteFile {
+                    path: self.path(place),
+                    expected: expected.as_ref().map(|inode| self.inode(inode)),
+                })
                 .into(),
             Step::DeleteMany { places } => {
-                let files = places.iter().map(|place| DeleteFile { path: self.path(place), expected: None }).collect();
+                let files = places
+                    .iter()
+                    .map(|place| DeleteFile { path: self.path(place), expected: None })
+                    .collect();
                 key.of(DeleteFiles { files }).into()
             }
             Step::Move { from, to, replaces } => key
-                .of(MoveName { from: self.path(from), to: self.path(to), replaces: *replaces, expected: None })
+                .of(MoveName {
+                    from: self.path(from),
+                    to: self.path(to),
+                    replaces: *replaces,
+                    expected: None,
+                })
                 .into(),
-            Step::Exchange { places } => {
-                key.of(ExchangeNames { paths: places.each_ref().map(|place| self.path(place)), expected: None }).into()
-            }
-            Step::Link { inode, place, replaces } => {
-                key.of(MakeLink { inode: self.inode(inode), path: self.path(place), replaces: *replaces }).into()
-            }
+            Step::Exchange { places } => key
+                .of(ExchangeNames {
+                    paths: places.each_ref().map(|place| self.path(place)),
+                    expected: None,
+                })
+                .into(),
+            Step::Link { inode, place, replaces } => key
+                .of(MakeLink {
+                    inode: self.inode(inode),
+                    path: self.path(place),
+                    replaces: *replaces,
+                })
+                .into(),
             Step::Restore { item } => {
-                let named_items =
-                    model.trash.iter().filter_map(|item| Some((item.inode, item.origin.as_ref()?.0.as_str())));
+                let named_items = model
+                    .trash
+                    .iter()
+                    .filter_map(|item| Some((item.inode, item.origin.as_ref()?.0.as_str())));
                 let (inode, text) = pick(item, named_items).unwrap_or((UNKNOWN.inode, "a"));
                 key.of(MakeLink { inode, path: path(text), replaces: true }).into()
             }
@@ -147,22 +199,37 @@ impl Run {
                 key.of(Purge { prefix: (*prefix).into(), whole_name: *whole_name }).into()
             }
             Step::MakeDirectory { place, is_exclusive } => key
-                .of(MakeDirectory { path: self.path(place), attributes: START.into(), is_exclusive: *is_exclusive })
+                .of(MakeDirectory {
+                    path: self.path(place),
+                    attributes: START.into(),
+                    is_exclusive: *is_exclusive,
+                })
                 .into(),
-            Step::RemoveDirectory { place, when_empty } => {
-                key.of(RemoveDirectory { path: self.path(place), when_empty: *when_empty, expected: None }).into()
-            }
+            Step::RemoveDirectory { place, when_empty } => key
+                .of(RemoveDirectory {
+                    path: self.path(place),
+                    when_empty: *when_empty,
+                    expected: None,
+                })
+                .into(),
             Step::Late { nonce, reports } => {
                 let reports = self.late_reports(*nonce, reports);
                 RecordCopies { reporter: NodeId(1), incarnation: Incarnation(1), reports }.into()
             }
             Step::Receipts { reporter, receipts } => {
-                let receipts = receipts.iter().filter_map(|random| receipt(random, model)).collect();
-                RecordReceipts { reporter: NodeId(*reporter), incarnation: Incarnation(1), receipts }.into()
+                let receipts =
+                    receipts.iter().filter_map(|random| receipt(random, model)).collect();
+                RecordReceipts {
+                    reporter: NodeId(*reporter),
+                    incarnation: Incarnation(1),
+                    receipts,
+                }
+                .into()
             }
             Step::Reclaim { is_deleted, is_short } => {
                 let deleted_before = if *is_deleted { u64::MAX } else { 0 };
-                ReclaimSpace { deleted_before, is_short: *is_short, expired_uploads: Vec::new() }.into()
+                ReclaimSpace { deleted_before, is_short: *is_short, expired_uploads: Vec::new() }
+                    .into()
             }
             Step::Wait { .. } | Step::Again { .. } => Tick.into(),
         }
@@ -172,10 +239,13 @@ impl Run {
     fn change(&self, change: &Change, pieces: &[(u64, Option<RangeSource>)]) -> CheckedCommit {
         let can_copy = matches!(
             change,
-            Change::New { base: Some(_), .. } | Change::Replace { base: Some(_), .. } | Change::InPlace { .. }
+            Change::New { base: Some(_), .. }
+                | Change::Replace { base: Some(_), .. }
+                | Change::InPlace { .. }
         );
 
-        // Lay the pieces out one after the other. A piece can copy bytes only if the commit has a base.
+        // Lay the pieces out one after the other. A piece can copy bytes only if the commit has a
+        // base.
         let mut size = 0;
         let mut ranges = Vec::new();
         for (length, source) in pieces {
@@ -187,17 +257,25 @@ impl Run {
             size += length;
         }
 
-        let commit_to = |target, size| Commit { ranges: ranges.clone(), ..Commit::whole(target, Expect::Any, size) };
+        let commit_to = |target, size| Commit {
+            ranges: ranges.clone(),
+            ..Commit::whole(target, Expect::Any, size)
+        };
         let with_base = |target, base: &Option<Index>| {
             let base = base.as_ref().map(|base| self.revision(base));
-            Commit { base, ..commit_to(target, base.map_or(0, |base| self.size_of(base)).max(size)) }
+            Commit {
+                base,
+                ..commit_to(target, base.map_or(0, |base| self.size_of(base)).max(size))
+            }
         };
 
         match change {
             Change::New { place: Some(place), base } => {
                 with_base(CommitTarget::Path(self.path(place), new_inode()), base)
             }
-            Change::New { place: None, base } => with_base(CommitTarget::Nameless(InodeId::ROOT, new_inode()), base),
+            Change::New { place: None, base } => {
+                with_base(CommitTarget::Nameless(InodeId::ROOT, new_inode()), base)
+            }
             Change::Append(place) => {
                 Commit { mode: CommitMode::Append, ..whole_at(self.path(place), Expect::Any, size) }
             }
@@ -208,13 +286,21 @@ impl Run {
                     _ => 0,
                 };
                 let edit = commit_to(CommitTarget::Inode(inode), size.max(minimum_size));
-                Commit { mode: CommitMode::InPlace, base: edit.copies_ranges().then(|| self.revision(base)), ..edit }
+                Commit {
+                    mode: CommitMode::InPlace,
+                    base: edit.copies_ranges().then(|| self.revision(base)),
+                    ..edit
+                }
             }
-            Change::Replace { file, base } => with_base(CommitTarget::Inode(self.revision(file).inode), base),
+            Change::Replace { file, base } => {
+                with_base(CommitTarget::Inode(self.revision(file).inode), base)
+            }
             Change::Merge { base } => {
                 let base = self.revision(base);
                 let mut merge = commit_to(CommitTarget::Inode(base.inode), self.size_of(base));
-                merge.ranges.retain(|range| range.is_uploaded() && range.span.end() <= self.size_of(base));
+                merge
+                    .ranges
+                    .retain(|range| range.is_uploaded() && range.span.end() <= self.size_of(base));
                 Commit { base: Some(base), mode: CommitMode::Merge, ..merge }
             }
         }
@@ -223,17 +309,21 @@ impl Run {
     /// Adds a precondition to a commit, unless its target or mode allows none.
     fn expecting(&self, commit: CheckedCommit, expectation: &Expectation) -> CheckedCommit {
         let (current_inode, expect_if_absent) = match &commit.target {
-            CommitTarget::Path(path, _) => (self.model.occupant(path).ok().flatten(), Expect::Absent),
-            CommitTarget::Inode(inode) if commit.mode != CommitMode::Merge => (Some(*inode), Expect::Any),
+            CommitTarget::Path(path, _) => {
+                (self.model.occupant(path).ok().flatten(), Expect::Absent)
+            }
+            CommitTarget::Inode(inode) if commit.mode != CommitMode::Merge => {
+                (Some(*inode), Expect::Any)
+            }
             _ => return commit,
         };
 
         let expect = match expectation {
             Expectation::Absent => expect_if_absent,
             Expectation::Any => Expect::Any,
-            Expectation::Current => {
-                current_inode.and_then(|inode| self.model.revision_of(inode)).map_or(expect_if_absent, Expect::Revision)
-            }
+            Expectation::Current => current_inode
+                .and_then(|inode| self.model.revision_of(inode))
+                .map_or(expect_if_absent, Expect::Revision),
             Expectation::Revision(revision) => Expect::Revision(self.revision(revision)),
         };
         Commit { expect, ..commit }
@@ -241,7 +331,11 @@ impl Run {
 
     /// Returns a valid small blob, whose number is at `position` in the latest reservation.
     fn small_blob(&self, position: u64) -> SmallBlob {
-        let first = self.model.reserved.last().map_or(FALLBACK_BLOB.0, |reservation| reservation.ids.start.0);
+        let first = self
+            .model
+            .reserved
+            .last()
+            .map_or(FALLBACK_BLOB.0, |reservation| reservation.ids.start.0);
         small(&self.machine, BlobNumber(first + position))
     }
 
@@ -261,7 +355,8 @@ impl Run {
             Place::Inside(index, text) => {
                 // An inode that has never had a revision is a directory.
                 let inodes = (1..=self.model.last_inode).map(InodeId);
-                let directories = inodes.filter(|inode| self.sizes.keys().all(|file| file.inode != *inode));
+                let directories =
+                    inodes.filter(|inode| self.sizes.keys().all(|file| file.inode != *inode));
                 FilePath::in_directory(pick(index, directories).unwrap(), name(text))
             }
         }
@@ -285,7 +380,8 @@ impl Run {
 /// Builds a receipt for one of the chunks that the model knows, or `None` if it knows none.
 fn receipt(random: &ReportedChunk, model: &Model) -> Option<Receipt> {
     let known_chunks: Vec<(ChunkId, u32, Digest)> = model.known().collect();
-    let (chunk, epoch, checksum) = *known_chunks.get(random.chunk.index(known_chunks.len().max(1)))?;
+    let (chunk, epoch, checksum) =
+        *known_chunks.get(random.chunk.index(known_chunks.len().max(1)))?;
 
     let copy = random.copy.map(|(target, replaces)| CopyOrder {
         target: NodeId(target),

@@ -6,7 +6,8 @@ use proptest::sample::Index;
 /// The file names that uploads use.
 pub const NAMES: [&str; 8] = ["a", "b", "a/b", "a/b/c", "a!", "a/d", "a0", "e/f/g"];
 /// Names of files and directories.
-const PLACES: [&str; 12] = ["a", "b", "a/b", "a/b/c", "a!", "a/d", "a0", "e/f/g", "e", "e/f", "h", "h/i/j"];
+const PLACES: [&str; 12] =
+    ["a", "b", "a/b", "a/b/c", "a!", "a/d", "a0", "e/f/g", "e", "e/f", "h", "h/i/j"];
 
 /// One step of a random history.
 ///
@@ -56,7 +57,8 @@ pub enum Step {
     /// Commits a valid small blob.
     Change {
         change: Change,
-        /// The length and source of consecutive byte ranges. A range without a source stays unchanged.
+        /// The length and source of consecutive byte ranges. A range without a source stays
+        /// unchanged.
         pieces: Vec<(u64, Option<RangeSource>)>,
         expect: Expectation,
     },
@@ -173,31 +175,53 @@ fn receipts() -> impl Strategy<Value = Vec<ReportedChunk>> {
     let epoch = prop_oneof![9 => Just(None), 1 => (1_u32..4).prop_map(Some)];
     let copy = prop::option::weighted(0.8, (1..=NODES + 1, prop::option::of(1..=NODES)));
     let fields = (any::<Index>(), epoch, copy, 0_u8..10);
-    vec(fields.prop_map(|(chunk, epoch, copy, outcome)| ReportedChunk { chunk, epoch, copy, outcome }), 0..4)
+    vec(
+        fields.prop_map(|(chunk, epoch, copy, outcome)| ReportedChunk {
+            chunk,
+            epoch,
+            copy,
+            outcome,
+        }),
+        0..4,
+    )
 }
 
 /// Generates the nodes of a placement, which is usually valid.
 fn placement() -> impl Strategy<Value = Vec<NodeId>> {
-    let valid_nodes = prop::sample::subsequence((1..=NODES).collect::<Vec<_>>(), 2..=3).prop_shuffle();
+    let valid_nodes =
+        prop::sample::subsequence((1..=NODES).collect::<Vec<_>>(), 2..=3).prop_shuffle();
     prop_oneof![9 => valid_nodes, 1 => vec(1..=NODES + 1, 0..4)].prop_map(|nodes| ids(&nodes))
 }
 
 /// Generates reports about the chunks of groups.
 ///
-/// Epochs and checksums have few distinct values, so the same chunk is often reported again. Each report covers consecutive chunks, so that uploads can become complete.
+/// Epochs and checksums have few distinct values, so the same chunk is often reported again. Each
+/// report covers consecutive chunks, so that uploads can become complete.
 fn reports() -> impl Strategy<Value = Vec<Reports>> {
     let holders = prop::sample::subsequence((1..=NODES).collect::<Vec<_>>(), 1..=3);
     let length = prop_oneof![8 => Just(CHUNK), 1 => Just(9_u32), 1 => Just(8), 1 => Just(0)];
     let has_other_content = prop::bool::weighted(0.1);
-    let parts = (0_u32..3, 1_u32..3, 0_u32..4, 1_u32..4, length, has_other_content, holders, prop::bool::weighted(0.8));
+    let parts = (
+        0_u32..3,
+        1_u32..3,
+        0_u32..4,
+        1_u32..4,
+        length,
+        has_other_content,
+        holders,
+        prop::bool::weighted(0.8),
+    );
 
-    let group_report =
-        parts.prop_map(|(group, epoch, first, count, last_length, has_other_content, holders, fitted)| {
+    let group_report = parts.prop_map(
+        |(group, epoch, first, count, last_length, has_other_content, holders, fitted)| {
             let slots = first..first + count;
             let length = |slot| if slot + 1 == first + count { last_length } else { CHUNK };
-            let chunk_report = |slot| chunk(group * 16 + slot, length(slot), u8::from(has_other_content), &holders);
+            let chunk_report = |slot| {
+                chunk(group * 16 + slot, length(slot), u8::from(has_other_content), &holders)
+            };
             Reports { fitted, report: report(group, epoch, slots.map(chunk_report).collect()) }
-        });
+        },
+    );
     vec(group_report, 0..3)
 }
 
@@ -242,8 +266,11 @@ fn change() -> impl Strategy<Value = Change> {
 /// Generates steps that upload blobs or report their replicas.
 fn blob_step() -> impl Strategy<Value = Step> {
     let name = 0..NAMES.len();
-    let target =
-        prop::sample::select(vec![UploadTarget::Create as fn(_) -> _, UploadTarget::Replace, UploadTarget::Append]);
+    let target = prop::sample::select(vec![
+        UploadTarget::Create as fn(_) -> _,
+        UploadTarget::Replace,
+        UploadTarget::Append,
+    ]);
 
     prop_oneof![
         4 => (0_u8..4, name.clone(), any::<(bool, bool)>(), target.clone(), placement())
@@ -287,7 +314,8 @@ fn file_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Generates histories of these lengths. Half consist mostly of blob steps, and half mostly of file steps.
+/// Generates histories of these lengths. Half consist mostly of blob steps, and half mostly of file
+/// steps.
 pub fn histories(lengths: std::ops::Range<usize>) -> impl Strategy<Value = Vec<Step>> {
     let step = |blob_weight, file_weight| {
         let seconds = prop::sample::select(&[1, 59, 60, 300, 600, 900, 12 * 3600, 24 * 3600][..]);

@@ -1,4 +1,5 @@
-//! Checks that a release's logs contain every command, and every refusal that its `apply` can return.
+//! Checks that a release's logs contain every command, and every refusal that its `apply` can
+//! return.
 
 use crate::format::FormatLevel;
 use crate::meta::tests::layers::sources;
@@ -10,7 +11,8 @@ use std::fmt::Debug;
 use std::fs;
 use std::path::Path;
 
-/// Refusals that appear in the state machine's code, but that only queries and the leader's checks return.
+/// Refusals that appear in the state machine's code, but that only queries and the leader's checks
+/// return.
 const NOT_FROM_APPLY: &[&str] = &[
     "BucketRefusal::SecretLost",
     "JoinRefusal::IssuerLost",
@@ -29,7 +31,8 @@ const NOT_FROM_APPLY: &[&str] = &[
 
 /// Returns the name of an enum value's variant.
 pub fn variant_name(value: &impl Debug) -> String {
-    /// A writer that fails after the first string, the variant's name, to avoid formatting a large command.
+    /// A writer that fails after the first string, the variant's name, to avoid formatting a large
+    /// command.
     struct Name(String);
     impl std::fmt::Write for Name {
         fn write_str(&mut self, name: &str) -> std::fmt::Result {
@@ -52,7 +55,9 @@ impl Coverage {
     pub fn add(&mut self, entry: &Entry, applied: &AppliedEntry) {
         if let Ok(Outcome::DeleteObjects(results)) = &applied.outcome {
             let refusals = results.iter().filter_map(|result| result.as_ref().err());
-            self.0.extend(refusals.map(|refusal| format!("BucketRefusal::{}", variant_name(refusal))));
+            self.0.extend(
+                refusals.map(|refusal| format!("BucketRefusal::{}", variant_name(refusal))),
+            );
         }
 
         let Err(refusal) = &applied.outcome else {
@@ -71,14 +76,16 @@ impl Coverage {
         });
     }
 
-    /// Asserts full coverage for the release in the directory `release`, whose newest format level is `level`.
+    /// Asserts full coverage for the release in the directory `release`, whose newest format level
+    /// is `level`.
     pub fn check(&self, release: &Path, level: FormatLevel) {
         let commands = Catalog::default().variants::<Command>().into_iter();
         let commands = commands.filter(|command| command.value.level() <= level);
         let mut required_names: BTreeSet<String> =
             commands.map(|command| format!("Command::{}", command.variant)).collect();
 
-        // Require only the refusals that this release's catalog lists. The logs of earlier releases cover the others.
+        // Require only the refusals that this release's catalog lists. The logs of earlier releases
+        // cover the others.
         let catalog = fs::read_to_string(release.join("core.txt")).unwrap();
         let mut refusals = named_refusals();
         refusals.retain(|name| catalog.contains(&format!("type {name} = ")));
@@ -90,15 +97,22 @@ impl Coverage {
         assert!(missing.is_empty(), "the logs of {} lack {missing:?}", release.display());
 
         let stale_exceptions: Vec<_> = exceptions.intersection(&self.0).collect();
-        assert!(stale_exceptions.is_empty(), "`apply` returns {stale_exceptions:?}; remove them from NOT_FROM_APPLY");
+        assert!(
+            stale_exceptions.is_empty(),
+            "`apply` returns {stale_exceptions:?}; remove them from NOT_FROM_APPLY"
+        );
     }
 }
 
 /// Returns the code that `apply` can run, without comments and tests.
 pub fn code_of_apply() -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let files = ["meta", "model", "name", "settings"].into_iter().flat_map(|folder| sources(&root.join(folder)));
-    let files = files.chain(["name.rs", "quorum.rs", "range.rs", "settings.rs", "unit.rs"].map(|file| root.join(file)));
+    let files = ["meta", "model", "name", "settings"]
+        .into_iter()
+        .flat_map(|folder| sources(&root.join(folder)));
+    let files = files.chain(
+        ["name.rs", "quorum.rs", "range.rs", "settings.rs", "unit.rs"].map(|file| root.join(file)),
+    );
 
     let mut code = String::new();
     for source in files.map(|file| fs::read_to_string(file).unwrap()) {
@@ -113,8 +127,14 @@ pub fn code_of_apply() -> String {
 fn named_refusals() -> BTreeSet<String> {
     let code = code_of_apply();
     let paths = code.split(|letter: char| !letter.is_alphanumeric() && letter != ':');
-    let enums =
-        ["Refusal::", "BucketRefusal::", "JoinRefusal::", "MirrorRefusal::", "SnapshotRefusal::", "InvalidSettings::"];
+    let enums = [
+        "Refusal::",
+        "BucketRefusal::",
+        "JoinRefusal::",
+        "MirrorRefusal::",
+        "SnapshotRefusal::",
+        "InvalidSettings::",
+    ];
     paths
         .filter(|path| enums.iter().any(|name| path.starts_with(name)))
         .map(|path| path.trim_end_matches(':').to_owned())

@@ -1,6 +1,7 @@
 //! Compares the constants that `apply` reads with those of each release.
 //!
-//! Replaying the logs is not enough, because a short log cannot pin down the exact value of a large limit.
+//! Replaying the logs is not enough, because a short log cannot pin down the exact value of a large
+//! limit.
 
 use super::coverage::code_of_apply;
 use crate::meta::tests::layers::sources;
@@ -9,7 +10,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Constants that only queries, the leader or a recovery read, and that may change between releases.
+/// Constants that only queries, the leader or a recovery read, and that may change between
+/// releases.
 const NOT_READ_BY_APPLY: &[&str] = &[
     "BATCH_FIRST",
     "BATCH_GROWTH",
@@ -52,19 +54,26 @@ const NOT_READ_BY_APPLY: &[&str] = &[
 fn the_constants_of_apply_are_those_of_the_releases() {
     let code = code_of_apply();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let names: BTreeSet<&str> = code.split(|letter: char| !letter.is_alphanumeric() && letter != '_').collect();
+    let names: BTreeSet<&str> =
+        code.split(|letter: char| !letter.is_alphanumeric() && letter != '_').collect();
     let limits = sources(&root.join("limit")).into_iter().chain([root.join("limit.rs")]);
     let limits: String = limits.map(|file| fs::read_to_string(file).unwrap()).collect();
 
+    // Join the declarations that rustfmt has broken after the equals sign.
+    let declarations = (limits + &code).replace(" =\n    ", " = ");
+
     // Collect each line `const NAME: Type = number;` whose constant `apply` uses.
     let mut catalog = Catalog::default();
-    for line in limits.lines().chain(code.lines()) {
-        let Some(constant) = line.trim_start_matches("pub ").strip_prefix("const ") else { continue };
+    for line in declarations.lines() {
+        let Some(constant) = line.trim_start_matches("pub ").strip_prefix("const ") else {
+            continue;
+        };
         let Some((name, _)) = constant.split_once(':') else { continue };
         let Some((_, value)) = constant.split_once(" = ") else { continue };
 
         let is_number = value.ends_with(';') && !value.contains(['"', '[', '{']);
-        let is_read_by_apply = name != "_" && names.contains(name) && !NOT_READ_BY_APPLY.contains(&name);
+        let is_read_by_apply =
+            name != "_" && names.contains(name) && !NOT_READ_BY_APPLY.contains(&name);
         if is_number && is_read_by_apply {
             catalog.text(name, value.trim_end_matches(';'));
         }

@@ -1,6 +1,7 @@
 //! Records the log of every state machine test, and selects the logs to keep for a release.
 //!
-//! `scripts/record-formats` sets `DFS_RECORD_LOGS` to a directory. Each [`Machine`](super::super::Machine) then writes its log there.
+//! `scripts/record-formats` sets `DFS_RECORD_LOGS` to a directory. Each
+//! [`Machine`](super::super::Machine) then writes its log there.
 
 use super::coverage::variant_name;
 use super::{LOGS, LogDigests, RecordedLog, RecordedStep};
@@ -49,7 +50,9 @@ impl Recording {
             Command::Initialise(initialise) => initialise.level,
             _ => entry.level(),
         };
-        self.has_ended |= level > FormatLevel::NEWEST || self.steps.len() >= STEPS_MAX || self.bytes >= LOG_BYTES_MAX;
+        self.has_ended |= level > FormatLevel::NEWEST
+            || self.steps.len() >= STEPS_MAX
+            || self.bytes >= LOG_BYTES_MAX;
         if self.has_ended || directory().is_none() {
             return;
         }
@@ -71,7 +74,8 @@ impl Recording {
     /// Returns the changes that turn the recorded rows into `state`.
     fn changes_to_reach(&self, state: &Memory) -> Changes {
         let removed_keys = self.rows.keys().filter(|key| !state.pairs.contains_key(*key));
-        let written_rows = state.pairs.iter().filter(|(key, value)| self.rows.get(*key) != Some(value));
+        let written_rows =
+            state.pairs.iter().filter(|(key, value)| self.rows.get(*key) != Some(value));
 
         let deletions = removed_keys.map(|key| (key.clone(), None));
         let writes = written_rows.map(|(key, value)| (key.clone(), Some(value.clone())));
@@ -94,9 +98,16 @@ impl Drop for Recording {
             && !self.steps.is_empty()
         {
             // The test harness names each thread after its test.
-            let test = std::thread::current().name().unwrap().trim_start_matches("meta::tests::").to_owned();
-            let bytes =
-                encode(&RecordedLog { test, level: FormatLevel::NEWEST, steps: std::mem::take(&mut self.steps) });
+            let test = std::thread::current()
+                .name()
+                .unwrap()
+                .trim_start_matches("meta::tests::")
+                .to_owned();
+            let bytes = encode(&RecordedLog {
+                test,
+                level: FormatLevel::NEWEST,
+                steps: std::mem::take(&mut self.steps),
+            });
             fs::write(directory.join(Digest::of(&bytes).to_string()), bytes).unwrap();
         }
     }
@@ -104,9 +115,14 @@ impl Drop for Recording {
 
 /// Describes the case that an entry covers: its command, caller kind, refusal and changed tables.
 fn feature(entry: &Entry, applied: &AppliedEntry) -> String {
-    let tables: BTreeSet<_> = applied.changes.iter().map(|(key, value)| (key[0], value.is_some())).collect();
+    let tables: BTreeSet<_> =
+        applied.changes.iter().map(|(key, value)| (key[0], value.is_some())).collect();
     let refusal = applied.outcome.as_ref().err().map(variant_name);
-    format!("{} {} {refusal:?} {tables:?}", variant_name(&entry.command), variant_name(&entry.caller))
+    format!(
+        "{} {} {refusal:?} {tables:?}",
+        variant_name(&entry.command),
+        variant_name(&entry.caller)
+    )
 }
 
 #[test]
@@ -142,12 +158,16 @@ fn select_the_logs_of_a_release() {
     for log in &mut kept_logs {
         let last = log.steps.len() - 1;
         for (index, step) in log.steps.iter_mut().enumerate() {
-            let keeps_digests = index < CHECKED_STEPS || index.is_multiple_of(DIGEST_INTERVAL) || index == last;
+            let keeps_digests =
+                index < CHECKED_STEPS || index.is_multiple_of(DIGEST_INTERVAL) || index == last;
             if !keeps_digests && let RecordedStep::Entry(_, digests) = step {
                 *digests = None;
             }
         }
     }
 
-    dfs_formats::write_compressed(&dfs_formats::directory_to_write().unwrap().join(LOGS), &encode(&kept_logs));
+    dfs_formats::write_compressed(
+        &dfs_formats::directory_to_write().unwrap().join(LOGS),
+        &encode(&kept_logs),
+    );
 }

@@ -1,4 +1,5 @@
-//! Makes random changes inside and outside two nested snapshot roots, and checks that no snapshot changes.
+//! Makes random changes inside and outside two nested snapshot roots, and checks that no snapshot
+//! changes.
 
 use super::*;
 use proptest::prelude::*;
@@ -50,30 +51,41 @@ struct Run {
 }
 
 impl Run {
-    /// Tries one change. Refusals are mostly ignored, because a random change often does not fit the state.
+    /// Tries one change. Refusals are mostly ignored, because a random change often does not fit
+    /// the state.
     fn step(&mut self, Step { kind, first, second, offset }: Step) {
         let machine = &mut self.machine;
         let request = (1_u128 << 100) + machine.log.len() as u128;
 
         // Choose the operands: an existing name, and one of the four newest files.
         let directory = |number: usize| DIRECTORIES[number % DIRECTORIES.len()];
-        let file_name = |number: usize| format!("{}/{}", directory(number), ["a", "b"][number / DIRECTORIES.len() % 2]);
-        let file_names = machine.names().into_iter().filter(|name| !name.ends_with('/')).collect::<Vec<_>>();
-        let existing_name =
-            file_names.get(first % file_names.len().max(1)).cloned().unwrap_or_else(|| file_name(first));
+        let file_name = |number: usize| {
+            format!("{}/{}", directory(number), ["a", "b"][number / DIRECTORIES.len() % 2])
+        };
+        let file_names =
+            machine.names().into_iter().filter(|name| !name.ends_with('/')).collect::<Vec<_>>();
+        let existing_name = file_names
+            .get(first % file_names.len().max(1))
+            .cloned()
+            .unwrap_or_else(|| file_name(first));
         let file = self.files.iter().rev().nth(first % 4).and_then(|id| machine.by_id(*id).ok());
 
         match (kind, file) {
-            (0..=2, _) => {
-                self.files.extend(machine.send(whole(&file_name(first), Expect::Any, 20)).ok().map(|file| file.inode))
-            }
+            (0..=2, _) => self.files.extend(
+                machine.send(whole(&file_name(first), Expect::Any, 20)).ok().map(|file| file.inode),
+            ),
             (3..=6, Some(file)) => _ = machine.send(write(&file, offset..offset + 5)),
             (7, Some(file)) => _ = machine.send(merge_of(&file, 0..file.size)),
             (8, Some(file)) => _ = machine.send(rewrite(&file, 10)),
             (9, Some(file)) => _ = machine.send(punch(&file, 0..file.size.min(offset + 1))),
             (10 | 11, Some(file)) => _ = machine.link(file.inode, &file_name(second)),
             (12 | 13, _) => _ = machine.delete(request, &existing_name),
-            (14, _) => _ = machine.once(MoveName { replaces: true, ..move_of(&existing_name, &file_name(second)) }),
+            (14, _) => {
+                _ = machine.once(MoveName {
+                    replaces: true,
+                    ..move_of(&existing_name, &file_name(second))
+                })
+            }
             (15, _) if !ROOT_NAMES.contains(&directory(first)) => {
                 _ = machine.rename(request, directory(first), directory(second))
             }
@@ -81,39 +93,48 @@ impl Run {
             (24 | 25, Some(file)) if !self.snapshots.is_empty() => {
                 let snapshot = &self.snapshots[second % self.snapshots.len()];
                 let past_files = machine.list_in(&snapshot.prefix());
-                if let Some(past) = past_files.iter().find(|past| past.inode.original() == file.inode) {
+                if let Some(past) =
+                    past_files.iter().find(|past| past.inode.original() == file.inode)
+                {
                     _ = machine.send(copy_range(past, 0, &file, 0..past.size));
                 }
             }
             (16, _) => machine.expire_all(),
             // Copy a file out of a snapshot.
             (17, _) => {
-                let Some(snapshot) = self.snapshots.get(first % self.snapshots.len().max(1)) else { return };
+                let Some(snapshot) = self.snapshots.get(first % self.snapshots.len().max(1)) else {
+                    return;
+                };
                 let past_files = machine.list_in(&snapshot.prefix());
                 let source = past_files.get(second % past_files.len().max(1));
-                let copy =
-                    source.and_then(|source| machine.send(copy_of(source, &file_name(second), Expect::Any)).ok());
+                let copy = source.and_then(|source| {
+                    machine.send(copy_of(source, &file_name(second), Expect::Any)).ok()
+                });
                 self.files.extend(copy.map(|file| file.inode));
             }
             // Take a snapshot. Each of the nested roots is chosen twice as often as `out`.
             (18..=21, _) => {
                 let root = ROOT_NAMES[first % 5 % 3];
                 let name = format!("s{request}");
-                while machine.apply(PrepareSnapshots { directory: by_name(root) }) == Ok(RootReadiness::Checking) {}
+                while machine.apply(PrepareSnapshots { directory: by_name(root) })
+                    == Ok(RootReadiness::Checking)
+                {}
                 if machine.take(root, &name).is_ok() {
                     let contents = machine.contents(&format!("{root}/"));
                     self.snapshots.push(ExpectedSnapshot { root, name, contents });
                 }
             }
             (22 | 23, _) if !self.snapshots.is_empty() => {
-                let ExpectedSnapshot { root, name, .. } = self.snapshots.remove(first % self.snapshots.len());
+                let ExpectedSnapshot { root, name, .. } =
+                    self.snapshots.remove(first % self.snapshots.len());
                 machine.act(root, &name, SnapshotAction::Delete).unwrap();
             }
             _ => {}
         }
     }
 
-    /// Checks that the tables are consistent, and that each snapshot still has its original contents.
+    /// Checks that the tables are consistent, and that each snapshot still has its original
+    /// contents.
     fn check(&self) {
         consistency::check(&self.machine.state);
         for snapshot in &self.snapshots {
@@ -129,7 +150,8 @@ impl Run {
 
     /// Checks that the diff between each snapshot and the live state covers every changed name.
     ///
-    /// The diff may cover a name through a renamed ancestor, or through another link to the same file.
+    /// The diff may cover a name through a renamed ancestor, or through another link to the same
+    /// file.
     fn check_differences(&self) {
         for ExpectedSnapshot { root, name, contents: past_contents } in &self.snapshots {
             let live_contents = self.machine.contents(&format!("{root}/"));
@@ -139,8 +161,8 @@ impl Run {
             };
 
             let all_names = past_contents.keys().chain(live_contents.keys());
-            for changed_name in
-                all_names.filter(|name| attributes(past_contents, name) != attributes(&live_contents, name))
+            for changed_name in all_names
+                .filter(|name| attributes(past_contents, name) != attributes(&live_contents, name))
             {
                 let inode = self
                     .machine
@@ -149,10 +171,13 @@ impl Run {
                     .map(|file| file.inode);
 
                 let covers = |difference: &Difference| match &difference.kind {
-                    DifferenceKind::Renamed(from) => {
-                        [from, &difference.name].iter().any(|name| changed_name.as_bytes().starts_with(name))
+                    DifferenceKind::Renamed(from) => [from, &difference.name]
+                        .iter()
+                        .any(|name| changed_name.as_bytes().starts_with(name)),
+                    _ => {
+                        difference.name[..] == *changed_name.as_bytes()
+                            || Some(difference.inode) == inode
                     }
-                    _ => difference.name[..] == *changed_name.as_bytes() || Some(difference.inode) == inode,
                 };
                 assert!(differences.iter().any(covers), "{changed_name} is not in {differences:?}");
             }
@@ -164,19 +189,24 @@ impl Run {
         self.machine.expire_all();
 
         let live_contents = self.machine.contents("");
-        let trees = self.snapshots.iter().map(|snapshot| &snapshot.contents).chain([&live_contents]);
+        let trees =
+            self.snapshots.iter().map(|snapshot| &snapshot.contents).chain([&live_contents]);
         let mut needed_blobs = BTreeSet::<BlobNumber>::new();
         for (_, origins) in trees.flat_map(Contents::values) {
             needed_blobs.extend(origins.iter().flatten().map(|(blob, _)| *blob));
         }
 
         let rows = BLOBS.range(..).rows(&self.machine.state, usize::MAX).unwrap();
-        let stored_blobs: BTreeSet<_> =
-            rows.iter().filter(|(_, blob)| blob.length().is_some()).map(|(number, _)| *number).collect();
+        let stored_blobs: BTreeSet<_> = rows
+            .iter()
+            .filter(|(_, blob)| blob.length().is_some())
+            .map(|(number, _)| *number)
+            .collect();
         assert_eq!(needed_blobs, stored_blobs);
 
         for blob in needed_blobs {
-            let references = self.machine.access().find_references(&FindReferences { blob }).unwrap();
+            let references =
+                self.machine.access().find_references(&FindReferences { blob }).unwrap();
             assert!(!references.is_empty());
         }
     }
@@ -185,7 +215,10 @@ impl Run {
 impl Machine {
     /// Lists the files below a prefix, without the directories.
     fn list_in(&self, prefix: &str) -> Vec<FileInfo> {
-        let page = self.access().list(&ListFiles { prefix: prefix.into(), after: None, limit: 99 }).unwrap();
+        let page = self
+            .access()
+            .list(&ListFiles { prefix: prefix.into(), after: None, limit: 99 })
+            .unwrap();
         page.entries
             .into_iter()
             .filter_map(|entry| if let ListEntry::File(file) = entry { Some(file) } else { None })

@@ -30,7 +30,9 @@ impl Defects {
         }
 
         let overlaps = |defect: &DefectiveRange| {
-            defect.inode == inode && defect.bytes.start < range.end && range.start < defect.bytes.end
+            defect.inode == inode
+                && defect.bytes.start < range.end
+                && range.start < defect.bytes.end
         };
         if self.ranges.iter().any(overlaps) {
             self.failed_reads += 1;
@@ -43,7 +45,9 @@ impl Defects {
     /// Removes the defects that a write covers completely, as real disks do.
     pub fn fix(&mut self, inode: usize, write: Range<usize>) {
         let is_overwritten = |defect: &DefectiveRange| {
-            defect.inode == inode && write.start <= defect.bytes.start && defect.bytes.end <= write.end
+            defect.inode == inode
+                && write.start <= defect.bytes.start
+                && defect.bytes.end <= write.end
         };
         self.ranges.retain(|defect| !is_overwritten(defect));
     }

@@ -29,14 +29,23 @@ impl KeyValueView for MachineIndex {
         Ok(self.machine.with(self.incarnation, |state| Ok(state.pairs.get(key).cloned()))?)
     }
 
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, limit: usize) -> Result<Pairs, KeyValueError> {
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Pairs, KeyValueError> {
         Ok(self.machine.with(self.incarnation, |state| {
             let range = state.pairs.range::<[u8], _>((start, end));
             Ok(range.take(limit).map(|(key, value)| (key.clone(), value.clone())).collect())
         })?)
     }
 
-    fn last(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<Option<(Vec<u8>, Vec<u8>)>, KeyValueError> {
+    fn last(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+    ) -> Result<Option<(Vec<u8>, Vec<u8>)>, KeyValueError> {
         Ok(self.machine.with(self.incarnation, |state| {
             let last = state.pairs.range::<[u8], _>((start, end)).next_back();
             Ok(last.map(|(key, value)| (key.clone(), value.clone())))

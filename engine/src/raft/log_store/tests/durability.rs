@@ -52,15 +52,19 @@ fn content(term: u64, index: u64, bytes: usize) -> Vec<u8> {
 /// Writes a step to the log as one group.
 fn apply(log: &mut Segments, step: &Step) -> std::io::Result<()> {
     let entries: Vec<(LogIdForm, Vec<u8>)> = match *step {
-        Step::Append { term, first, count, bytes } => {
-            (first..first + count).map(|index| (id(term, index), content(term, index, bytes))).collect()
-        }
+        Step::Append { term, first, count, bytes } => (first..first + count)
+            .map(|index| (id(term, index), content(term, index, bytes)))
+            .collect(),
         _ => Vec::new(),
     };
 
     let group = match *step {
-        Step::Append { .. } => entries.iter().map(|(id, bytes)| Record::Entry(*id, bytes)).collect(),
-        Step::Vote(term) => vec![Record::Vote(VoteForm { term, committed: false, node: MemberId::default() })],
+        Step::Append { .. } => {
+            entries.iter().map(|(id, bytes)| Record::Entry(*id, bytes)).collect()
+        }
+        Step::Vote(term) => {
+            vec![Record::Vote(VoteForm { term, committed: false, node: MemberId::default() })]
+        }
         Step::Truncate(after) => vec![Record::Truncate(Some(id(1, after)))],
         Step::Purge { term, upto } => vec![Record::Purge(id(term, upto))],
     };
@@ -71,7 +75,9 @@ impl Expected {
     fn apply(&mut self, step: &Step) {
         match *step {
             Step::Append { term, first, count, bytes } => {
-                self.entries.extend((first..first + count).map(|index| (index, content(term, index, bytes))));
+                self.entries.extend(
+                    (first..first + count).map(|index| (index, content(term, index, bytes))),
+                );
                 self.last = Some(first + count - 1);
             }
             Step::Vote(term) => self.vote = Some(term),
@@ -153,7 +159,8 @@ fn a_power_cut_at_any_step_loses_nothing_that_was_acknowledged_and_never_prevent
 
             // After the crash, the log has either all of the unfinished step or none of it.
             machine.crash(seed * 1000 + operations);
-            let mut log = open(machine.disk()).unwrap_or_else(|error| panic!("{seed} {operations}: {error}"));
+            let mut log =
+                open(machine.disk()).unwrap_or_else(|error| panic!("{seed} {operations}: {error}"));
             let mut with_unfinished = expected.clone();
             with_unfinished.apply(&unfinished);
             let recovered_content = Expected::of(&log);
@@ -164,7 +171,8 @@ fn a_power_cut_at_any_step_loses_nothing_that_was_acknowledged_and_never_prevent
 
             // The log can be written and read again.
             let next_index = recovered_content.last.map_or(0, |last| last + 1);
-            apply(&mut log, &Step::Append { term: 9, first: next_index, count: 3, bytes: 5_000 }).unwrap();
+            apply(&mut log, &Step::Append { term: 9, first: next_index, count: 3, bytes: 5_000 })
+                .unwrap();
             let extended_content = Expected::of(&log);
             machine.crash(seed);
             assert_eq!(Expected::of(&open(machine.disk()).unwrap()), extended_content);
@@ -204,7 +212,13 @@ impl OnDisk {
         }
 
         let segment = log.segments.back().unwrap().number;
-        OnDisk { directory, expected, before_last, segment, last_group: start as usize..log.end as usize }
+        OnDisk {
+            directory,
+            expected,
+            before_last,
+            segment,
+            last_group: start as usize..log.end as usize,
+        }
     }
 
     fn file(&self, segment: u64) -> std::path::PathBuf {
@@ -212,7 +226,11 @@ impl OnDisk {
     }
 
     /// Reads the log while `change` is applied to a segment, and then restores the segment.
-    fn open_with(&self, segment: u64, change: impl FnOnce(&mut Vec<u8>)) -> Result<Expected, LogOpenError> {
+    fn open_with(
+        &self,
+        segment: u64,
+        change: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<Expected, LogOpenError> {
         let original = std::fs::read(self.file(segment)).unwrap();
         let mut bytes = original.clone();
         change(&mut bytes);
@@ -236,7 +254,8 @@ fn a_missing_sector_or_page_of_the_last_write_ends_the_log_before_it() {
     for size in [SECTOR_BYTES, 4096, log.last_group.len()] {
         for start in log.last_group.clone().step_by(SECTOR_BYTES) {
             let end = (start + size).min(log.last_group.end);
-            let log_content = log.open_with(log.segment, |bytes| bytes[start..end].fill(0)).unwrap();
+            let log_content =
+                log.open_with(log.segment, |bytes| bytes[start..end].fill(0)).unwrap();
             assert_eq!(log_content, log.before_last, "{size} bytes at {start}");
         }
     }
@@ -245,13 +264,15 @@ fn a_missing_sector_or_page_of_the_last_write_ends_the_log_before_it() {
 #[test]
 fn damage_that_may_hide_an_acknowledged_entry_is_found() {
     let log = OnDisk::new();
-    let is_damaged = |outcome: Result<Expected, LogOpenError>| matches!(outcome, Err(LogOpenError::Damaged));
+    let is_damaged =
+        |outcome: Result<Expected, LogOpenError>| matches!(outcome, Err(LogOpenError::Damaged));
 
     // Any flipped bit is detected, except in the padding of a group, which contains no data.
     let mut harmless_flips = 0;
     let mut detected_flips = 0;
     for segment in 0..=log.segment {
-        let used_bytes = if segment == log.segment { log.last_group.end } else { SEGMENT as usize / 2 };
+        let used_bytes =
+            if segment == log.segment { log.last_group.end } else { SEGMENT as usize / 2 };
         for byte in (0..used_bytes).step_by(97) {
             match log.open_with(segment, |bytes| bytes[byte] ^= 16) {
                 Ok(outcome) => {
@@ -269,7 +290,9 @@ fn damage_that_may_hide_an_acknowledged_entry_is_found() {
 
     // A sector is missing in an earlier write or in an earlier segment.
     let earlier_sector = log.last_group.start - SECTOR_BYTES;
-    assert!(is_damaged(log.open_with(log.segment, |bytes| bytes[earlier_sector..][..SECTOR_BYTES].fill(0))));
+    assert!(is_damaged(
+        log.open_with(log.segment, |bytes| bytes[earlier_sector..][..SECTOR_BYTES].fill(0))
+    ));
     assert!(is_damaged(log.open_with(0, |bytes| bytes[1024..][..SECTOR_BYTES].fill(0))));
 
     // A file is truncated or missing.
@@ -277,7 +300,10 @@ fn damage_that_may_hide_an_acknowledged_entry_is_found() {
     let temporary_path = log.directory.path().join("moved");
     for segment in 0..log.segment {
         std::fs::rename(log.file(segment), &temporary_path).unwrap();
-        assert!(is_damaged(open(disk(log.directory.path())).map(|log| Expected::of(&log))), "segment {segment}");
+        assert!(
+            is_damaged(open(disk(log.directory.path())).map(|log| Expected::of(&log))),
+            "segment {segment}"
+        );
         std::fs::rename(&temporary_path, log.file(segment)).unwrap();
     }
 }
@@ -297,5 +323,8 @@ fn purged_segments_are_removed_and_the_vote_outlives_them() {
     assert_eq!(files(), 1);
 
     let log_content = Expected::of(&open(disk(directory.path())).unwrap());
-    assert_eq!((log_content.vote, log_content.purged, log_content.entries.len()), (Some(5), Some(38), 1));
+    assert_eq!(
+        (log_content.vote, log_content.purged, log_content.entries.len()),
+        (Some(5), Some(38), 1)
+    );
 }

@@ -27,8 +27,12 @@ fn encodings_are_those_of_the_releases() {
     add_state(&mut catalog);
     catalog.check("raft");
 
-    // Exempt two types: the snapshot file already covers `SnapshotHeader`, and `Member` implements serde only because openraft requires it.
-    catalog.require_types(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &["SnapshotHeader", "Member"]);
+    // Exempt two types: the snapshot file already covers `SnapshotHeader`, and `Member` implements
+    // serde only because openraft requires it.
+    catalog.require_types(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
+        &["SnapshotHeader", "Member"],
+    );
 }
 
 fn add_messages(catalog: &mut Catalog) {
@@ -38,7 +42,8 @@ fn add_messages(catalog: &mut Catalog) {
             call!($request, $request)
         };
         ($request:ty, $sampled:ty) => {{
-            let name = format!("call raft {:03} version {}", <$request>::METHOD, <$request>::VERSION);
+            let name =
+                format!("call raft {:03} version {}", <$request>::METHOD, <$request>::VERSION);
             catalog.message::<$sampled>(format!("{name} request"));
             catalog.message::<<$request as Request>::Reply>(format!("{name} reply"));
             <$request>::METHOD
@@ -62,7 +67,8 @@ fn add_messages(catalog: &mut Catalog) {
 }
 
 fn add_log(catalog: &mut Catalog) {
-    catalog.messages::<EntryForm<CoreEntry>>(&format!("log entry version {}", <EntryForm>::VERSION));
+    catalog
+        .messages::<EntryForm<CoreEntry>>(&format!("log entry version {}", <EntryForm>::VERSION));
 
     let (head, id, vote) = catalog.sample().value;
     for record in [
@@ -91,7 +97,8 @@ fn add_log(catalog: &mut Catalog) {
 
     let header = GroupHeader { log: 1, segment: 2, offset: 512, previous: 3 };
     catalog.bytes("log group", group::encode(&header, b"records").0);
-    catalog.bytes("log group with a mask, first bytes", &group::encode(&header, &[0; 2048]).0[..64]);
+    catalog
+        .bytes("log group with a mask, first bytes", &group::encode(&header, &[0; 2048]).0[..64]);
 }
 
 fn add_state(catalog: &mut Catalog) {
@@ -101,12 +108,16 @@ fn add_state(catalog: &mut Catalog) {
     catalog.bytes("state applied", codec::encode(&last));
     catalog.bytes("state membership", codec::encode(&stored));
     catalog.bytes("state number", codec::encode(&300_u64));
-    catalog.text("state digest", dfs_core::meta::extend_digest(1, 2, &vec![(vec![3], Some(vec![4])), (vec![5], None)]));
+    catalog.text(
+        "state digest",
+        dfs_core::meta::extend_digest(1, 2, &vec![(vec![3], Some(vec![4])), (vec![5], None)]),
+    );
 
     let machine = Machine::new();
     let membership = stored.try_into().unwrap();
     let position = StatePosition { last: Some(last.into()), membership, log_bytes: 1, digest: 2 };
-    let mut writer = SnapshotWriter::create(&*machine.disk(), "snapshot", &position, Some(vec![3])).unwrap();
+    let mut writer =
+        SnapshotWriter::create(&*machine.disk(), "snapshot", &position, Some(vec![3])).unwrap();
     writer.page(&vec![(vec![4], vec![5])]).unwrap();
     writer.finish().unwrap();
     machine.with_file("snapshot", |bytes| catalog.bytes("snapshot file", bytes));

@@ -24,7 +24,12 @@ fn segments(input: &mut Input<'_>) -> [Vec<Vec<u8>>; 2] {
     let entries: Vec<Vec<u8>> = (0..6).map(|index| encode_entry(&tick(1, index))).collect();
     let entry = |index: u64| Record::Entry(id(index), &entries[index as usize]);
     let vote = VoteForm { term: 1, committed: true, node: MemberId::default() };
-    let head = LogHead { vote: Some(vote), last: Some(id(2)), committed: Some(id(1)), ..LogHead::new(NODE) };
+    let head = LogHead {
+        vote: Some(vote),
+        last: Some(id(2)),
+        committed: Some(id(1)),
+        ..LogHead::new(NODE)
+    };
 
     let arbitrary_id = id(input.number());
     let last_group = match input.below(8) {
@@ -70,7 +75,12 @@ fn machine(input: &mut Input<'_>) -> Machine {
                 input.mutate(&mut payload);
             }
 
-            let header = GroupHeader { log: 7, segment, offset: bytes.len() as u64, previous: previous_checksum };
+            let header = GroupHeader {
+                log: 7,
+                segment,
+                offset: bytes.len() as u64,
+                previous: previous_checksum,
+            };
             let (mut group, checksum) = group::encode(&header, &payload);
             if input.one_in(32) {
                 input.mutate_in_place(&mut group[HEADER_FIELDS]);
@@ -86,7 +96,12 @@ fn machine(input: &mut Input<'_>) -> Machine {
         if input.one_in(10) {
             input.mutate(&mut bytes);
         }
-        machine.disk().open(&path(segment), true).unwrap().write_at(0, &[IoSlice::new(&bytes)]).unwrap();
+        machine
+            .disk()
+            .open(&path(segment), true)
+            .unwrap()
+            .write_at(0, &[IoSlice::new(&bytes)])
+            .unwrap();
     }
 
     machine
@@ -106,7 +121,10 @@ fn logs_survive_fuzzing() {
         // Opening rewrites the end of the log, and must not change what it contains.
         Segments::open(disk.clone(), 4096).unwrap();
         let reopened_log = ReadLog::read(&*disk).unwrap().unwrap();
-        assert_eq!((reopened_log.head, &reopened_log.page(0, usize::MAX).ok()), (log.head, &entries));
+        assert_eq!(
+            (reopened_log.head, &reopened_log.page(0, usize::MAX).ok()),
+            (log.head, &entries)
+        );
         entries.is_some()
     });
 }

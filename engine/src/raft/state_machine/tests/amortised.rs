@@ -9,7 +9,14 @@ async fn writing_snapshots_costs_no_more_than_writing_the_log() {
     let directory = tempfile::tempdir().unwrap();
     let world = World::production("test");
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
-    let open = || StateMachine::open(&world.scope, disk.clone(), Arc::new(MemoryStores::default()), Default::default());
+    let open = || {
+        StateMachine::open(
+            &world.scope,
+            disk.clone(),
+            Arc::new(MemoryStores::default()),
+            Default::default(),
+        )
+    };
     let mut machine = open().await.unwrap();
 
     let mut total_snapshot_bytes = 0;

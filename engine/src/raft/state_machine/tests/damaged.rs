@@ -40,7 +40,9 @@ impl Site {
             assert!(next_index >= self.log[0].log_id.index, "the entry {next_index} was purged");
 
             let rest = self.log.iter().filter(|entry| entry.log_id.index >= next_index).cloned();
-            let outcome = machine.apply(futures_util::stream::iter(rest.map(|entry| Ok((entry, None))))).await;
+            let outcome = machine
+                .apply(futures_util::stream::iter(rest.map(|entry| Ok((entry, None)))))
+                .await;
             let state = machine.view().scan(Bound::Unbounded, Bound::Unbounded, usize::MAX);
             match (outcome, state) {
                 (Ok(()), Ok(state)) => return state,
@@ -68,8 +70,11 @@ impl Site {
                 }
 
                 let name = path.strip_prefix(&root).unwrap().to_str().unwrap();
-                let kind = name.replace("keyspaces/0", "names").replace(|letter: char| letter.is_ascii_digit(), "");
-                let is_at_least_as_large = |other: &PathBuf| written(other).len() >= written(&path).len();
+                let kind = name
+                    .replace("keyspaces/0", "names")
+                    .replace(|letter: char| letter.is_ascii_digit(), "");
+                let is_at_least_as_large =
+                    |other: &PathBuf| written(other).len() >= written(&path).len();
                 if !largest_files.get(&kind).is_some_and(is_at_least_as_large) {
                     largest_files.insert(kind, path);
                 }
@@ -112,8 +117,12 @@ async fn any_damaged_file_of_the_store_is_restored_from_snapshot_and_log() {
         secret: TokenSecret([1; 32]),
     };
     let log = std::iter::once(entry(1, initialise)).chain((2..=LAST).map(create)).collect();
-    let mut site =
-        Site { directory: tempfile::tempdir().unwrap(), world: World::production("test"), log, late_failures: 0 };
+    let mut site = Site {
+        directory: tempfile::tempdir().unwrap(),
+        world: World::production("test"),
+        log,
+        late_failures: 0,
+    };
 
     // Take a snapshot, and keep only the log after it.
     let mut machine = site.open().await.unwrap();
@@ -155,7 +164,9 @@ async fn a_store_that_does_not_open_is_replaced_only_if_it_is_damaged() {
     let world = World::production("test");
     let stores = MemoryStores::default();
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
-    let open = || StateMachine::open(&world.scope, disk.clone(), Arc::new(stores.clone()), Default::default());
+    let open = || {
+        StateMachine::open(&world.scope, disk.clone(), Arc::new(stores.clone()), Default::default())
+    };
 
     let mut machine = open().await.unwrap();
     apply_all(&mut machine, vec![entry(1, Tick), entry(2, Tick)]).await;
@@ -181,7 +192,9 @@ async fn damage_that_shows_late_ends_the_node_and_is_restored_at_the_next_start(
     let world = World::production("test");
     let stores = MemoryStores::default();
     let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
-    let open = || StateMachine::open(&world.scope, disk.clone(), Arc::new(stores.clone()), Default::default());
+    let open = || {
+        StateMachine::open(&world.scope, disk.clone(), Arc::new(stores.clone()), Default::default())
+    };
 
     let mut machine = open().await.unwrap();
     apply_all(&mut machine, vec![entry(1, Tick)]).await;
@@ -196,6 +209,10 @@ async fn damage_that_shows_late_ends_the_node_and_is_restored_at_the_next_start(
     assert_eq!(machine.failure(), Some(RaftFailure::Storage));
 
     drop(machine);
-    assert_eq!(open().await.unwrap().applied(), None, "without a snapshot, the whole log is applied again");
+    assert_eq!(
+        open().await.unwrap().applied(),
+        None,
+        "without a snapshot, the whole log is applied again"
+    );
     assert_eq!(open().await.unwrap().applied(), None);
 }

@@ -4,7 +4,8 @@ use crate::cluster::inspect::{StateTables, StoredVersion};
 use dfs_core::id::{BlobNumber, ChunkIndex, GroupIndex};
 use dfs_core::limit::RANGE_BYTES;
 use dfs_core::meta::inspect::{
-    BlobRecord, BlobShare, BlobState, ExtentRecord, ExtentTotals, OpenBlob, TrashItem, VersionLayout,
+    BlobRecord, BlobShare, BlobState, ExtentRecord, ExtentTotals, OpenBlob, TrashItem,
+    VersionLayout,
 };
 use dfs_core::unit::ChunkSize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,9 +20,15 @@ pub fn check_versions(tables: &StateTables) -> Result<u64, String> {
     for version in tables.versions() {
         let created = version.id.created;
         if let VersionLayout::Whole(blob) = version.record.layout {
-            let sizes = tables.blobs.get(&blob).and_then(|record| Some((record.length()?, record.chunk_size)));
+            let sizes = tables
+                .blobs
+                .get(&blob)
+                .and_then(|record| Some((record.length()?, record.chunk_size)));
             if sizes != Some((version.record.size, version.record.chunk_size)) {
-                return Err(format!("{:?} is {:?}, and its blob has other sizes", version.id, version.record));
+                return Err(format!(
+                    "{:?} is {:?}, and its blob has other sizes",
+                    version.id, version.record
+                ));
             }
             check_use(tables, version, blob)?;
             uses += 1;
@@ -29,7 +36,9 @@ pub fn check_versions(tables: &StateTables) -> Result<u64, String> {
             if !version.is_partial {
                 check_extents(tables, version)?;
             }
-            for ((_, blob), _) in tables.shares.range((created, BlobNumber(0))..=(created, BlobNumber(u64::MAX))) {
+            for ((_, blob), _) in
+                tables.shares.range((created, BlobNumber(0))..=(created, BlobNumber(u64::MAX)))
+            {
                 check_use(tables, version, *blob)?;
                 uses += 1;
             }
@@ -40,13 +49,17 @@ pub fn check_versions(tables: &StateTables) -> Result<u64, String> {
 
     // The keys of these tables begin with the commit that created the row's version.
     let owners = tables.extents.keys().chain(tables.ranges.keys()).map(|key| key.0);
-    let mut owners =
-        owners.chain(tables.shares.keys().map(|key| key.0)).chain(tables.displaced.keys().map(|key| key.0));
+    let mut owners = owners
+        .chain(tables.shares.keys().map(|key| key.0))
+        .chain(tables.displaced.keys().map(|key| key.0));
     if let Some(created) = owners.find(|created| !extent_versions.contains(created)) {
-        return Err(format!("there are rows of version {created}, which is gone or is a whole blob"));
+        return Err(format!(
+            "there are rows of version {created}, which is gone or is a whole blob"
+        ));
     }
 
-    let has_first_user = |blob: &&BlobRecord| matches!(blob.state, BlobState::Stored { first_user: Some(_), .. });
+    let has_first_user =
+        |blob: &&BlobRecord| matches!(blob.state, BlobState::Stored { first_user: Some(_), .. });
     let recorded_uses = tables.blobs.values().filter(has_first_user).count() + tables.uses.len();
     if uses != recorded_uses {
         return Err(format!("versions have {uses} uses of blobs, but {recorded_uses} are stored"));
@@ -68,10 +81,15 @@ fn check_extents(tables: &StateTables, version: StoredVersion<'_>) -> Result<(),
     let mut ranges = BTreeMap::<_, u64>::new();
     let mut shares = BTreeMap::<_, BlobShare>::new();
     for extent @ ExtentRecord { span, blob, from, commit } in tables.extents_of(record) {
-        let is_in_order = span.offset >= end && tables.extents.get(&(id.created, span.end())) == Some(&extent);
-        let is_in_bounds = span.end() <= record.size && blob_length(blob) >= Some(from + span.length);
+        let is_in_order =
+            span.offset >= end && tables.extents.get(&(id.created, span.end())) == Some(&extent);
+        let is_in_bounds =
+            span.end() <= record.size && blob_length(blob) >= Some(from + span.length);
         if !is_in_order || !is_in_bounds || commit < id.created {
-            return Err(format!("{id:?} has {extent:?} after byte {end}, in a blob of {:?} bytes", blob_length(blob)));
+            return Err(format!(
+                "{id:?} has {extent:?} after byte {end}, in a blob of {:?} bytes",
+                blob_length(blob)
+            ));
         }
 
         end = span.end();
@@ -83,15 +101,21 @@ fn check_extents(tables: &StateTables, version: StoredVersion<'_>) -> Result<(),
 
     totals.stored_bytes = shares.keys().filter_map(|(_, blob)| blob_length(*blob)).sum();
     // The unused bytes are optional. Derive them only if the record has them.
-    *totals.unused_bytes = record.totals().unused_bytes.map(|_| totals.stored_bytes.saturating_sub(totals.data_bytes));
+    *totals.unused_bytes =
+        record.totals().unused_bytes.map(|_| totals.stored_bytes.saturating_sub(totals.data_bytes));
     for (_, extent) in tables.displaced_of(record) {
         shares.entry((id.created, extent.blob)).or_default().displaced += extent.span.length;
     }
 
-    let sums_match = ranges.iter().eq(tables.ranges.range((id.created, 0)..=(id.created, u64::MAX)))
-        && shares.iter().eq(tables.shares.range((id.created, BlobNumber(0))..=(id.created, BlobNumber(u64::MAX))));
+    let sums_match =
+        ranges.iter().eq(tables.ranges.range((id.created, 0)..=(id.created, u64::MAX)))
+            && shares.iter().eq(tables
+                .shares
+                .range((id.created, BlobNumber(0))..=(id.created, BlobNumber(u64::MAX))));
     if !sums_match || record.layout != VersionLayout::Extents(totals) {
-        return Err(format!("{id:?} is {record:?}, and its extents add up to {totals:?}, {ranges:?} and {shares:?}"));
+        return Err(format!(
+            "{id:?} is {record:?}, and its extents add up to {totals:?}, {ranges:?} and {shares:?}"
+        ));
     }
     Ok(())
 }
@@ -99,14 +123,22 @@ fn check_extents(tables: &StateTables, version: StoredVersion<'_>) -> Result<(),
 /// Checks that a version is a recorded user of a blob.
 ///
 /// If the version has a name or is kept, the blob must also have at least the version's redundancy.
-fn check_use(tables: &StateTables, version: StoredVersion<'_>, number: BlobNumber) -> Result<(), String> {
+fn check_use(
+    tables: &StateTables,
+    version: StoredVersion<'_>,
+    number: BlobNumber,
+) -> Result<(), String> {
     let id = version.id;
     let blob = tables.blobs.get(&number);
     let is_user = |blob: &&BlobRecord| match blob.state {
-        BlobState::Stored { first_user, .. } => first_user == Some(id) || tables.uses.contains(&(number, id)),
+        BlobState::Stored { first_user, .. } => {
+            first_user == Some(id) || tables.uses.contains(&(number, id))
+        }
         _ => false,
     };
-    let blob = blob.filter(is_user).ok_or_else(|| format!("{id:?} uses blob {number}, and is not one of its users"))?;
+    let blob = blob
+        .filter(is_user)
+        .ok_or_else(|| format!("{id:?} uses blob {number}, and is not one of its users"))?;
 
     if (version.has_name || version.is_kept) && blob.copies() < version.redundancy.copies() {
         return Err(format!(
@@ -122,7 +154,8 @@ fn check_use(tables: &StateTables, version: StoredVersion<'_>, number: BlobNumbe
 ///
 /// Otherwise they would never be removed.
 fn check_changes(tables: &StateTables) -> Result<(), String> {
-    let items = tables.trash.iter().filter(|(_, record)| matches!(record.item, TrashItem::Change(_)));
+    let items =
+        tables.trash.iter().filter(|(_, record)| matches!(record.item, TrashItem::Change(_)));
     let expected_items: BTreeMap<_, _> =
         tables.changes.iter().map(|(id, change)| (change.trash, TrashItem::Change(*id))).collect();
     if expected_items.len() != tables.changes.len()
@@ -131,12 +164,16 @@ fn check_changes(tables: &StateTables) -> Result<(), String> {
         return Err("the changes of versions differ from their items in the trash".to_owned());
     }
 
-    let changes: BTreeMap<_, _> = tables.changes.iter().map(|(id, change)| (id.commit.0, change)).collect();
+    let changes: BTreeMap<_, _> =
+        tables.changes.iter().map(|(id, change)| (id.commit.0, change)).collect();
     for (key @ &(version, range, commit, _), extent) in &tables.displaced {
-        let is_listed =
-            changes.get(&commit).is_some_and(|change| change.version == version && change.ranges.contains(&range));
+        let is_listed = changes
+            .get(&commit)
+            .is_some_and(|change| change.version == version && change.ranges.contains(&range));
         if !is_listed || range != extent.displaced_in() {
-            return Err(format!("{extent:?} is displaced as {key:?}, and no change will remove it"));
+            return Err(format!(
+                "{extent:?} is displaced as {key:?}, and no change will remove it"
+            ));
         }
     }
     Ok(())
@@ -153,7 +190,9 @@ pub fn check_blobs(tables: &StateTables) -> Result<u64, String> {
             {
                 return Err(format!("blob {blob} is stored, and has no user"));
             }
-            BlobState::Stored { length, .. } => check_stored(tables, *blob, record.chunk_size, *length)?,
+            BlobState::Stored { length, .. } => {
+                check_stored(tables, *blob, record.chunk_size, *length)?
+            }
             BlobState::Open(open) => check_open(tables, *blob, open)?,
             BlobState::Freed { .. } if tables.is_in_snapshot(*blob) => {
                 return Err(format!("blob {blob} is freed, and a snapshot has it"));
@@ -177,12 +216,16 @@ struct BlobChunks {
 fn chunks_of(tables: &StateTables, blob: BlobNumber) -> Result<BlobChunks, String> {
     let mut chunks = BTreeSet::new();
     let mut next_group = 0;
-    for ((_, index), group) in tables.groups.range((blob, GroupIndex(0))..=(blob, GroupIndex(u32::MAX))) {
+    for ((_, index), group) in
+        tables.groups.range((blob, GroupIndex(0))..=(blob, GroupIndex(u32::MAX)))
+    {
         // With erasure coding, a data group and its parity group must have the same coding state.
         let partner_index = if index.is_parity() { index.data() } else { index.parity() };
         let partner = tables.groups.get(&(blob, partner_index));
         if group.coding.is_some() != partner.is_some_and(|partner| partner.coding == group.coding) {
-            return Err(format!("group {index} of blob {blob} and its parity or data differ in their coding"));
+            return Err(format!(
+                "group {index} of blob {blob} and its parity or data differ in their coding"
+            ));
         }
         if index.is_parity() && group.coding.is_some() {
             continue;
@@ -199,7 +242,12 @@ fn chunks_of(tables: &StateTables, blob: BlobNumber) -> Result<BlobChunks, Strin
 }
 
 /// Checks that a stored blob has exactly the chunks and groups that its size needs.
-fn check_stored(tables: &StateTables, blob: BlobNumber, chunk_size: ChunkSize, size: u64) -> Result<(), String> {
+fn check_stored(
+    tables: &StateTables,
+    blob: BlobNumber,
+    chunk_size: ChunkSize,
+    size: u64,
+) -> Result<(), String> {
     let BlobChunks { chunks, groups } = chunks_of(tables, blob)?;
     let expected_chunks = chunk_size.chunk_count(size);
     let last_chunk = chunks.last().map(|last_chunk| u64::from(last_chunk.0));
@@ -211,7 +259,8 @@ fn check_stored(tables: &StateTables, blob: BlobNumber, chunk_size: ChunkSize, s
     {
         let count = chunks.len();
         return Err(format!(
-            "blob {blob} needs {expected_chunks} chunks for {size} bytes, and has {count} in {groups} groups"
+            "blob {blob} needs {expected_chunks} chunks for {size} bytes, and has {count} in \
+             {groups} groups"
         ));
     }
     Ok(())
@@ -227,7 +276,9 @@ fn check_open(tables: &StateTables, blob: BlobNumber, open: &OpenBlob) -> Result
 
     if !matches_record {
         let count = chunks.len();
-        return Err(format!("upload {blob} has {count} chunks in {groups} groups, but its record is {open:?}"));
+        return Err(format!(
+            "upload {blob} has {count} chunks in {groups} groups, but its record is {open:?}"
+        ));
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 use super::super::tests::TestEvidence;
 use super::super::tests::state::{
-    DELETED, DIRECTORY, FILE, blob_version, directory, empty_version, extent, link, linked, trash_key,
+    DELETED, DIRECTORY, FILE, blob_version, directory, empty_version, extent, link, linked,
+    trash_key,
 };
 use super::*;
 use dfs_core::id::{BlobNumber, CommitNumber, GroupIndex};
@@ -63,7 +64,10 @@ fn each_directory_has_one_entry_and_is_kept_or_not_empty() {
         fails(|state| {
             state.inodes.insert(
                 new_inode,
-                directory(linked(InodeId::ROOT, "e"), DirectoryState { is_kept, ..Default::default() }),
+                directory(
+                    linked(InodeId::ROOT, "e"),
+                    DirectoryState { is_kept, ..Default::default() },
+                ),
             );
             state.directory_entries.insert(entry(InodeId::ROOT), new_inode);
             let root = state.directory_mut(InodeId::ROOT);
@@ -73,12 +77,18 @@ fn each_directory_has_one_entry_and_is_kept_or_not_empty() {
     };
     assert!(!fails_when_empty(true) && fails_when_empty(false));
 
-    let one_subdirectory = DirectoryState { entries: 1, subdirectories: 1, longest: 9, ..Default::default() };
+    let one_subdirectory =
+        DirectoryState { entries: 1, subdirectories: 1, longest: 9, ..Default::default() };
     assert!(
-        fails(|state| state.inodes.insert(new_inode, directory(linked(InodeId::ROOT, "e"), one_subdirectory))),
+        fails(|state| state
+            .inodes
+            .insert(new_inode, directory(linked(InodeId::ROOT, "e"), one_subdirectory))),
         "no entry"
     );
-    assert!(fails(|state| state.directory_entries.insert(entry(InodeId::ROOT), new_inode)), "no record");
+    assert!(
+        fails(|state| state.directory_entries.insert(entry(InodeId::ROOT), new_inode)),
+        "no record"
+    );
     assert!(fails(|state| state.inodes.remove(&InodeId::ROOT)), "a root with entries has a record");
     assert!(
         fails(|state| {
@@ -98,7 +108,8 @@ fn a_directory_counts_its_entries() {
 
 #[test]
 fn a_directorys_length_bound_is_high_enough() {
-    let fails_with_bound = |inode, length| fails(|state| state.directory_mut(inode).longest = length);
+    let fails_with_bound =
+        |inode, length| fails(|state| state.directory_mut(inode).longest = length);
     assert!(!fails_with_bound(DIRECTORY, 1) && fails_with_bound(DIRECTORY, 0));
     assert!(
         !fails_with_bound(InodeId::ROOT, 6)
@@ -111,7 +122,10 @@ fn a_directorys_length_bound_is_high_enough() {
 fn what_has_no_name_has_its_item_of_the_trash() {
     assert!(fails(|state| state.trash.remove(&trash_key(0))), "a file");
     assert!(fails(|state| state.trash.remove(&trash_key(1))), "a version");
-    assert!(fails(|state| state.inode_mut(DELETED).place = InodePlace::Trash(trash_key(1))), "another item");
+    assert!(
+        fails(|state| state.inode_mut(DELETED).place = InodePlace::Trash(trash_key(1))),
+        "another item"
+    );
     assert!(fails(|state| state.inode_mut(DELETED).place = InodePlace::Root));
     assert!(fails(|state| state.old_versions.clear()));
     assert!(!fails(|state| state.inodes.remove(&DELETED)));
@@ -120,9 +134,15 @@ fn what_has_no_name_has_its_item_of_the_trash() {
 #[test]
 fn extents_are_within_their_file_and_blob() {
     let fails_with = |extents: &[_]| fails(|state| state.set_extents(FILE, extents));
-    assert!(!fails_with(&[extent(0..100, 1, 0, 3)]) && !fails_with(&[extent(0..9, 1, 0, 3), extent(20..30, 1, 0, 4)]));
+    assert!(
+        !fails_with(&[extent(0..100, 1, 0, 3)])
+            && !fails_with(&[extent(0..9, 1, 0, 3), extent(20..30, 1, 0, 4)])
+    );
     assert!(fails_with(&[extent(1..101, 1, 0, 3)]) && fails_with(&[extent(0..100, 1, 1, 3)]));
-    assert!(fails_with(&[extent(0..100, 1, 0, 2)]) && fails_with(&[extent(0..9, 1, 0, 3), extent(8..30, 1, 0, 4)]));
+    assert!(
+        fails_with(&[extent(0..100, 1, 0, 2)])
+            && fails_with(&[extent(0..9, 1, 0, 3), extent(8..30, 1, 0, 4)])
+    );
 
     let fails_after_edit = |corrupt: fn(&mut StateTables)| {
         fails(|state| {
@@ -131,25 +151,41 @@ fn extents_are_within_their_file_and_blob() {
         })
     };
     assert!(!fails_after_edit(|_| ()));
-    assert!(fails_after_edit(|state| state.ranges.clear()) && fails_after_edit(|state| state.shares.clear()));
-    assert!(fails_after_edit(|state| state.displaced.clear()) && fails_after_edit(|state| state.changes.clear()));
-    assert!(fails(|state| state.extents.insert((CommitNumber(9), 1), extent(0..1, 1, 0, 9))), "of no version");
+    assert!(
+        fails_after_edit(|state| state.ranges.clear())
+            && fails_after_edit(|state| state.shares.clear())
+    );
+    assert!(
+        fails_after_edit(|state| state.displaced.clear())
+            && fails_after_edit(|state| state.changes.clear())
+    );
+    assert!(
+        fails(|state| state.extents.insert((CommitNumber(9), 1), extent(0..1, 1, 0, 9))),
+        "of no version"
+    );
 }
 
 #[test]
 fn a_blob_has_exactly_the_users_that_refer_to_it() {
     let blob = BlobNumber(1);
     let deleted_version = VersionId { inode: DELETED, created: CommitNumber(2) };
-    let share_blob = |state: &mut StateTables| *state.version_mut(DELETED) = blob_version(2, 1, 100);
+    let share_blob =
+        |state: &mut StateTables| *state.version_mut(DELETED) = blob_version(2, 1, 100);
 
     assert!(fails(share_blob), "a user is missing");
-    assert!(fails(|state| state.uses.insert((blob, deleted_version))), "a user does not refer to it");
+    assert!(
+        fails(|state| state.uses.insert((blob, deleted_version))),
+        "a user does not refer to it"
+    );
     assert!(!fails(|state| {
         share_blob(state);
         state.uses.insert((blob, deleted_version))
     }));
 
-    assert!(fails(|state| state.blob_mut(1).state = BlobState::Freed { position: 0 }), "it is freed");
+    assert!(
+        fails(|state| state.blob_mut(1).state = BlobState::Freed { position: 0 }),
+        "it is freed"
+    );
     assert!(
         fails(|state| {
             *state.version_mut(FILE) = empty_version(3);
@@ -162,7 +198,10 @@ fn a_blob_has_exactly_the_users_that_refer_to_it() {
 #[test]
 fn a_blob_has_the_redundancy_of_its_files() {
     let fails_with_replicas = |copies| {
-        fails(|state| state.inode_mut(FILE).body = InodeBody::File(blob_version(3, 1, 100), Redundancy::Copies(copies)))
+        fails(|state| {
+            state.inode_mut(FILE).body =
+                InodeBody::File(blob_version(3, 1, 100), Redundancy::Copies(copies))
+        })
     };
 
     assert!(!fails_with_replicas(2) && fails_with_replicas(4));
@@ -173,7 +212,8 @@ fn a_file_has_all_of_its_chunks() {
     let fails_with_size = |size, length| {
         fails(|state| {
             state.version_mut(FILE).size = size;
-            let BlobState::Stored { length: stored_length, .. } = &mut state.blob_mut(1).state else {
+            let BlobState::Stored { length: stored_length, .. } = &mut state.blob_mut(1).state
+            else {
                 panic!("it is stored")
             };
             *stored_length = length;
@@ -186,7 +226,10 @@ fn a_file_has_all_of_its_chunks() {
             && fails_with_size(101, 100)
             && fails_with_size(99, 100)
     );
-    assert!(fails(|state| state.groups.remove(&(BlobNumber(1), GroupIndex(0)))), "without its group");
+    assert!(
+        fails(|state| state.groups.remove(&(BlobNumber(1), GroupIndex(0)))),
+        "without its group"
+    );
     assert!(
         fails(|state| {
             let BlobState::Open(open) = &mut state.blob_mut(2).state else { panic!("it is open") };

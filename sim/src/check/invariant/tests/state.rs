@@ -2,13 +2,16 @@
 
 use super::{digest, node_record, placed};
 use crate::cluster::inspect::StateTables;
-use dfs_core::id::{BlobNumber, CommitNumber, Epoch, GroupIndex, InodeId, NodeId, OperationId, RequestId, UploadNonce};
+use dfs_core::id::{
+    BlobNumber, CommitNumber, Epoch, GroupIndex, InodeId, NodeId, OperationId, RequestId,
+    UploadNonce,
+};
 use dfs_core::meta::Outcome;
 use dfs_core::meta::inspect::{
-    BlobRecord, BlobState, ChangeId, ChangeRecord, Counters, DirectoryState, EntryTarget, ExtentRecord, ExtentTotals,
-    GroupRecord, InodeBody, InodePlace, InodeRecord, Link, OldVersion, OpenBlob, REQUEST_QUEUE, RequestRecord,
-    Retention, TrashItem, TrashKey, TrashOrigin, TrashRecord, TreeUsage, UploadRecord, VersionId, VersionLayout,
-    VersionRecord,
+    BlobRecord, BlobState, ChangeId, ChangeRecord, Counters, DirectoryState, EntryTarget,
+    ExtentRecord, ExtentTotals, GroupRecord, InodeBody, InodePlace, InodeRecord, Link, OldVersion,
+    OpenBlob, REQUEST_QUEUE, RequestRecord, Retention, TrashItem, TrashKey, TrashOrigin,
+    TrashRecord, TreeUsage, UploadRecord, VersionId, VersionLayout, VersionRecord,
 };
 use dfs_core::name::FileName;
 use dfs_core::quorum::Redundancy;
@@ -32,7 +35,8 @@ const THREE_REPLICAS: Redundancy = Redundancy::Copies(3);
 
 /// Returns a consistent state at cluster time 1,000 ms, with 4 storage nodes.
 ///
-/// - Commit 1 created [`FILE`] empty, and commit 3 gave it blob 1. Its only chunk is placed on nodes 1 to 3, and nodes 1 and 2 have a replica.
+/// - Commit 1 created [`FILE`] empty, and commit 3 gave it blob 1. Its only chunk is placed on
+///   nodes 1 to 3, and nodes 1 and 2 have a replica.
 /// - Commit 2 created [`DELETED`], and request 4 deleted it.
 /// - Blob 2 is being uploaded.
 pub fn consistent() -> StateTables {
@@ -59,7 +63,9 @@ pub fn consistent() -> StateTables {
 
     // Record the results of the four requests that led to this state.
     let deletion = Outcome::DeleteFile(info(DELETED, "e", 2));
-    for (number, outcome) in (1..).zip([committed(FILE, 1), committed(DELETED, 2), committed(FILE, 3), deletion]) {
+    for (number, outcome) in
+        (1..).zip([committed(FILE, 1), committed(DELETED, 2), committed(FILE, 3), deletion])
+    {
         state.requests.insert(RequestId(number.into()), reply(NOW.0, &outcome));
         state.request_order.insert(number - 1, RequestId(number.into()));
         state.queues.entry(REQUEST_QUEUE).or_default().next = number;
@@ -77,7 +83,10 @@ fn add_tree(state: &mut StateTables) {
     state.inodes.insert(FILE, file(linked(DIRECTORY, "a"), blob_version(3, 1, 100)));
 
     let file_usage = TreeUsage { files: 1, bytes: 100, stored_bytes: 100, ..TreeUsage::default() };
-    state.usage.extend([(DIRECTORY, file_usage), (InodeId::ROOT, TreeUsage { directories: 1, ..file_usage })]);
+    state.usage.extend([
+        (DIRECTORY, file_usage),
+        (InodeId::ROOT, TreeUsage { directories: 1, ..file_usage }),
+    ]);
 
     state.subdirectories.insert((InodeId::ROOT, DIRECTORY));
     state.directory_entries.insert((InodeId::ROOT, "d".into()), DIRECTORY);
@@ -86,12 +95,14 @@ fn add_tree(state: &mut StateTables) {
 
 /// Puts [`DELETED`] and the first version of [`FILE`] into the trash.
 fn add_trash(state: &mut StateTables) {
-    let origin = TrashOrigin { name: name("e"), reason: RemovalReason::Deleted, operation: OperationId(1) };
+    let origin =
+        TrashOrigin { name: name("e"), reason: RemovalReason::Deleted, operation: OperationId(1) };
     let item = TrashItem::Entry(EntryTarget::File(DELETED));
     state.inodes.insert(DELETED, file(InodePlace::Trash(trash_key(0)), empty_version(2)));
-    state
-        .trash
-        .insert(trash_key(0), TrashRecord { origin: Some(origin), ..TrashRecord::new(item, Default::default()) });
+    state.trash.insert(
+        trash_key(0),
+        TrashRecord { origin: Some(origin), ..TrashRecord::new(item, Default::default()) },
+    );
     state.removed.insert(("e".into(), 0), NOW);
 
     state.keep_old(FILE, empty_version(1));
@@ -111,7 +122,15 @@ fn add_blobs(state: &mut StateTables) {
 
     let nonce = UploadNonce(2);
     let number = BlobNumber(2);
-    let open = OpenBlob { nonce, progress: NOW, groups: 1, reported: 0, highest: None, short: None, losses: 0 };
+    let open = OpenBlob {
+        nonce,
+        progress: NOW,
+        groups: 1,
+        reported: 0,
+        highest: None,
+        short: None,
+        losses: 0,
+    };
     let upload = UploadRecord {
         is_signed: false,
         blob: number,
@@ -126,7 +145,9 @@ fn add_blobs(state: &mut StateTables) {
     state.blobs.insert(number, blob(BlobState::Open(open)));
     state.uploads.insert(nonce, upload);
     // None of the 16 chunks in the upload's first group is reported yet.
-    state.unreported.insert("".into(), 16 * u64::from(blob(BlobState::Abandoned).chunk_size.bytes()));
+    state
+        .unreported
+        .insert("".into(), 16 * u64::from(blob(BlobState::Abandoned).chunk_size.bytes()));
     state.open_uploads.insert(("b".into(), number));
     state.groups.insert((number, GroupIndex(0)), GroupRecord::new(Epoch(1), placed(&[1, 2, 3])));
 }
@@ -137,12 +158,16 @@ impl StateTables {
     }
 
     pub(crate) fn directory_mut(&mut self, inode: InodeId) -> &mut DirectoryState {
-        let InodeBody::Directory(state) = &mut self.inode_mut(inode).body else { panic!("{inode} is a file") };
+        let InodeBody::Directory(state) = &mut self.inode_mut(inode).body else {
+            panic!("{inode} is a file")
+        };
         state
     }
 
     pub(crate) fn version_mut(&mut self, inode: InodeId) -> &mut VersionRecord {
-        let InodeBody::File(version, _) = &mut self.inode_mut(inode).body else { panic!("{inode} is a directory") };
+        let InodeBody::File(version, _) = &mut self.inode_mut(inode).body else {
+            panic!("{inode} is a directory")
+        };
         version
     }
 
@@ -201,7 +226,13 @@ impl StateTables {
     }
 
     /// Records an in-place edit that leaves the file with `extents` and overwrites `displaced`.
-    pub(crate) fn change(&mut self, inode: InodeId, commit: u64, extents: &[ExtentRecord], displaced: &[ExtentRecord]) {
+    pub(crate) fn change(
+        &mut self,
+        inode: InodeId,
+        commit: u64,
+        extents: &[ExtentRecord],
+        displaced: &[ExtentRecord],
+    ) {
         self.set_extents(inode, extents);
 
         let commit = CommitNumber(commit);
@@ -214,7 +245,13 @@ impl StateTables {
         self.trash.insert(trash, TrashRecord::new(TrashItem::Change(id), Default::default()));
         self.changes.insert(
             id,
-            ChangeRecord { version: created, ranges: vec![0], trash, user: String::new(), unused_bytes: 0 },
+            ChangeRecord {
+                version: created,
+                ranges: vec![0],
+                trash,
+                user: String::new(),
+                unused_bytes: 0,
+            },
         );
 
         for extent in displaced {
@@ -234,7 +271,11 @@ fn chunk_size() -> ChunkSize {
 
 /// Returns a trash item's key. Item 0 is kept for the grace period, the others briefly.
 pub fn trash_key(number: u64) -> TrashKey {
-    TrashKey { retention: if number == 0 { Retention::Grace } else { Retention::Brief }, at: NOW, number }
+    TrashKey {
+        retention: if number == 0 { Retention::Grace } else { Retention::Brief },
+        at: NOW,
+        number,
+    }
 }
 
 pub fn link(directory: InodeId, component: &str) -> Link {
@@ -327,5 +368,10 @@ pub fn committed(inode: InodeId, commit: u64) -> Outcome {
 
 /// Returns the saved result of a request that ran at cluster time `at`.
 pub fn reply(at: u64, outcome: &Outcome) -> RequestRecord {
-    RequestRecord { at: ClusterTime(at), user: String::new(), result: wire::encode(outcome), level: Default::default() }
+    RequestRecord {
+        at: ClusterTime(at),
+        user: String::new(),
+        result: wire::encode(outcome),
+        level: Default::default(),
+    }
 }

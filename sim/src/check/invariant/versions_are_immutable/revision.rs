@@ -1,7 +1,9 @@
 //! Checks that each revision of a file keeps its bytes, and that each commit number is used once.
 //!
-//! Only a file's current version may change, and only through recorded changes with new commit numbers. Undoing those changes must restore its earlier
-//! extents. A merge keeps the revision, and may only move bytes into a new blob. This check does not read that blob; the simulated users verify its bytes.
+//! Only a file's current version may change, and only through recorded changes with new commit
+//! numbers. Undoing those changes must restore its earlier extents. A merge keeps the revision, and
+//! may only move bytes into a new blob. This check does not read that blob; the simulated users
+//! verify its bytes.
 
 use crate::cluster::inspect::{StateTables, StoredVersion};
 use dfs_core::id::{BlobNumber, CommitNumber, InodeId};
@@ -35,7 +37,11 @@ impl RevisionHistory {
     /// Checks all versions, and returns their number.
     ///
     /// `new_commits` are the commit numbers that were assigned since the last check.
-    pub fn check(&mut self, tables: &StateTables, new_commits: Range<CommitNumber>) -> Result<u64, String> {
+    pub fn check(
+        &mut self,
+        tables: &StateTables,
+        new_commits: Range<CommitNumber>,
+    ) -> Result<u64, String> {
         let now = tables.counters.time;
         let mut count = 0;
 
@@ -65,7 +71,8 @@ impl RevisionHistory {
             self.check_change(tables, version, &extents, &new_commits)?;
 
             let named_at = named_at.or_else(|| self.versions.get(&id)?.named_at);
-            self.versions.insert(id, KnownVersion { record: record.clone(), extents, is_old, named_at });
+            self.versions
+                .insert(id, KnownVersion { record: record.clone(), extents, is_old, named_at });
         }
 
         if self.versions.len() > count {
@@ -87,13 +94,17 @@ impl RevisionHistory {
 
         match self.versions.get(&id) {
             Some(known) if !known.is_old => {
-                let describe = |problem: String| format!("{id:?} was {:?}, and is {record:?}: {problem}", known.record);
+                let describe = |problem: String| {
+                    format!("{id:?} was {:?}, and is {record:?}: {problem}", known.record)
+                };
                 check_edits(known, record, extents, new_commits.start).map_err(describe)?;
 
-                // Undoing needs the displaced extents, which the metadata keeps only for a limited time.
+                // Undoing needs the displaced extents, which the metadata keeps only for a limited
+                // time.
                 let can_undo = tables.counters.time.0 < self.checked_at.0 + DISPLACED_KEPT_MS;
                 if can_undo {
-                    check_undone(tables, known, record, extents, new_commits.start).map_err(describe)?;
+                    check_undone(tables, known, record, extents, new_commits.start)
+                        .map_err(describe)?;
                 }
             }
             Some(known) => return Err(format!("{id:?} was {:?}, and is {record:?}", known.record)),
@@ -104,13 +115,15 @@ impl RevisionHistory {
         }
 
         // Each commit number must be new, or already belong to this file.
-        for commit in extents.iter().map(|extent| extent.commit).chain([id.created, record.commit]) {
+        for commit in extents.iter().map(|extent| extent.commit).chain([id.created, record.commit])
+        {
             match self.commits.insert(commit, id.inode) {
                 Some(file) if file == id.inode => {}
                 None if new_commits.contains(&commit) => {}
                 other => {
                     return Err(format!(
-                        "{id:?} has commit {commit}, of file {other:?}; new commits are {new_commits:?}"
+                        "{id:?} has commit {commit}, of file {other:?}; new commits are \
+                         {new_commits:?}"
                     ));
                 }
             }
@@ -125,12 +138,18 @@ impl RevisionHistory {
     fn forget_removed(&mut self, tables: &StateTables) -> Result<(), String> {
         let exists = |id: &VersionId| {
             let current = tables.inodes.get(&id.inode).and_then(|file| file.version());
-            current.is_some_and(|current| current.created == id.created) || tables.old_versions.contains_key(id)
+            current.is_some_and(|current| current.created == id.created)
+                || tables.old_versions.contains_key(id)
         };
 
         for (id, known) in self.versions.extract_if(.., |id, _| !exists(id)) {
-            if let Some(at) = known.named_at.filter(|at| tables.counters.time.0 < at.0 + PURGE_DELAY_MS) {
-                return Err(format!("{id:?} had a name at {} ms, and is gone at {} ms", at.0, tables.counters.time.0));
+            if let Some(at) =
+                known.named_at.filter(|at| tables.counters.time.0 < at.0 + PURGE_DELAY_MS)
+            {
+                return Err(format!(
+                    "{id:?} had a name at {} ms, and is gone at {} ms",
+                    at.0, tables.counters.time.0
+                ));
             }
         }
         Ok(())
@@ -151,8 +170,13 @@ fn check_edits(
     }
 
     // Without a commit, an object's lock may change, but its digests may not.
-    let digests = |record: &VersionRecord| record.object.as_ref().and_then(|object| object.digests.clone());
-    let expected = VersionRecord { layout: record.layout, object: record.object.clone(), ..known.record.clone() };
+    let digests =
+        |record: &VersionRecord| record.object.as_ref().and_then(|object| object.digests.clone());
+    let expected = VersionRecord {
+        layout: record.layout,
+        object: record.object.clone(),
+        ..known.record.clone()
+    };
     if *record != expected || digests(record) != digests(&known.record) {
         return Err("it has changed without a commit".to_owned());
     }
@@ -170,10 +194,16 @@ fn check_undone(
     extents: &[ExtentRecord],
     first_new: CommitNumber,
 ) -> Result<(), String> {
-    let displaced_extents =
-        tables.displaced_of(record).filter(|(commit, _)| *commit >= first_new).map(|(_, extent)| extent);
-    let mut old_extents: Vec<_> =
-        extents.iter().copied().chain(displaced_extents).filter(|extent| extent.commit < first_new).collect();
+    let displaced_extents = tables
+        .displaced_of(record)
+        .filter(|(commit, _)| *commit >= first_new)
+        .map(|(_, extent)| extent);
+    let mut old_extents: Vec<_> = extents
+        .iter()
+        .copied()
+        .chain(displaced_extents)
+        .filter(|extent| extent.commit < first_new)
+        .collect();
     old_extents.sort_by_key(|extent| extent.span.offset);
 
     if !old_extents.is_sorted_by(|a, b| a.span.end() <= b.span.offset) {
@@ -184,7 +214,11 @@ fn check_undone(
 }
 
 /// Checks that each byte has the same source as before, or one that `may_move` accepts.
-fn compare(old: &[ExtentRecord], new: &[ExtentRecord], may_move: impl Fn(ByteSource) -> bool) -> Result<(), String> {
+fn compare(
+    old: &[ExtentRecord],
+    new: &[ExtentRecord],
+    may_move: impl Fn(ByteSource) -> bool,
+) -> Result<(), String> {
     // Sources can only begin to differ at an extent boundary.
     for offset in old.iter().chain(new).flat_map(|extent| [extent.span.offset, extent.span.end()]) {
         let old_source = source(old, offset);
@@ -207,5 +241,8 @@ struct ByteSource {
 /// Returns where the file's byte at `offset` is stored, or `None` in a hole.
 fn source(extents: &[ExtentRecord], offset: u64) -> Option<ByteSource> {
     let extent = extents.get(extents.partition_point(|extent| extent.span.end() <= offset))?;
-    Some(ByteSource { blob: extent.blob, offset: extent.from + offset.checked_sub(extent.span.offset)? })
+    Some(ByteSource {
+        blob: extent.blob,
+        offset: extent.from + offset.checked_sub(extent.span.offset)?,
+    })
 }

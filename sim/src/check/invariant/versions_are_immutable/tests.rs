@@ -77,9 +77,16 @@ fn a_blob_never_returns_to_an_earlier_stage_or_changes() {
     let fails_as = |number, stage| fails_after(|state| state.blob_mut(number).state = stage);
     let stored = |length| BlobState::Stored { length, first_user: None };
 
-    assert!(!fails_as(1, stored(100)) && !fails_as(1, BlobState::Freed { position: 0 }) && !fails_as(2, stored(7)));
+    assert!(
+        !fails_as(1, stored(100))
+            && !fails_as(1, BlobState::Freed { position: 0 })
+            && !fails_as(2, stored(7))
+    );
     assert!(fails_as(1, stored(101)) && fails_as(1, BlobState::Abandoned));
-    assert!(fails_after(|state| state.blob_mut(1).state = state.blob_mut(2).state.clone()), "uploaded again");
+    assert!(
+        fails_after(|state| state.blob_mut(1).state = state.blob_mut(2).state.clone()),
+        "uploaded again"
+    );
 }
 
 #[test]
@@ -89,7 +96,10 @@ fn inode_ids_are_never_reused() {
             state.inodes.insert(inode, directory(linked(DIRECTORY, "new"), Default::default()))
         }
     };
-    assert!(!fails_after_both(|_| (), |state| (create(InodeId(5))(state), state.counters.next_inode.0 += 1)));
+    assert!(!fails_after_both(
+        |_| (),
+        |state| (create(InodeId(5))(state), state.counters.next_inode.0 += 1)
+    ));
     assert!(fails_after(create(InodeId(5))), "beyond the counter");
     assert!(fails_after(create(DELETED)), "a file becomes a directory");
     assert!(fails_after_both(|state| state.inodes.remove(&DELETED), create(DELETED)));
@@ -104,8 +114,9 @@ fn inode_ids_are_never_reused() {
             state.counters.next_inode = InodeId(2 * RESERVED_INODES);
         }
     };
-    let fails_with_bits =
-        |before, after| fails_after_both(reserve(before), |state| (reserve(after)(state), create(first)(state)));
+    let fails_with_bits = |before, after| {
+        fails_after_both(reserve(before), |state| (reserve(after)(state), create(first)(state)))
+    };
     assert!(!fails_with_bits(0, 1));
     assert!(fails_with_bits(1, 1) && fails_with_bits(0, 0) && fails_with_bits(2, 1));
 }
@@ -115,7 +126,9 @@ fn commit_numbers_are_never_reused() {
     let fails_with_commits = |commits: &[u64]| {
         fails_after(|state| {
             for (inode, commit) in (5..).zip(commits) {
-                state.inodes.insert(InodeId(inode), file(linked(DIRECTORY, "new"), empty_version(*commit)));
+                state
+                    .inodes
+                    .insert(InodeId(inode), file(linked(DIRECTORY, "new"), empty_version(*commit)));
             }
             state.counters.next_inode = InodeId(9);
             state.counters.next_commit = CommitNumber(6);
@@ -131,23 +144,36 @@ fn a_version_changes_only_by_the_extents_of_new_commits() {
     let head = extent(0..9, 1, 0, 3);
     let tail = extent(9..100, 1, 9, 3);
     let new_head = |commit| extent(0..9, 2, 0, commit);
-    let fails_after_edit = |extents: &[_], displaced: &[_]| fails_after(|state| edit(state, extents, displaced));
+    let fails_after_edit =
+        |extents: &[_], displaced: &[_]| fails_after(|state| edit(state, extents, displaced));
 
-    assert!(!fails_after_edit(&[tail], &[head]) && !fails_after_edit(&[new_head(4), tail], &[head]));
-    assert!(fails_after_edit(&[new_head(3), tail], &[head]) && fails_after_edit(&[new_head(5), tail], &[head]));
+    assert!(
+        !fails_after_edit(&[tail], &[head]) && !fails_after_edit(&[new_head(4), tail], &[head])
+    );
+    assert!(
+        fails_after_edit(&[new_head(3), tail], &[head])
+            && fails_after_edit(&[new_head(5), tail], &[head])
+    );
     assert!(fails_after_edit(&[tail], &[]), "readers have lost bytes");
 
     assert!(fails_after(|state| state.version_mut(FILE).size = 101));
     assert!(fails_after(|state| *state.version_mut(FILE) = blob_version(3, 2, 100)));
-    assert!(fails_after(|state| state.old_versions.values_mut().for_each(|old| old.version.size = 1)));
-    assert!(fails_after(|state| (edit(state, &[tail], &[head]), state.inode_mut(FILE).changed.0 -= 1)), "same ctime");
+    assert!(fails_after(|state| state
+        .old_versions
+        .values_mut()
+        .for_each(|old| old.version.size = 1)));
+    assert!(
+        fails_after(|state| (edit(state, &[tail], &[head]), state.inode_mut(FILE).changed.0 -= 1)),
+        "same ctime"
+    );
     assert!(!fails_after(|state| state.inode_mut(FILE).place = linked(InodeId::ROOT, "moved")));
 }
 
 #[test]
 fn a_version_stays_for_a_while_after_it_had_a_name() {
-    let fails_if_gone_after =
-        |elapsed_ms| fails_after(|state| (state.inodes.remove(&FILE), state.counters.time.0 += elapsed_ms));
+    let fails_if_gone_after = |elapsed_ms| {
+        fails_after(|state| (state.inodes.remove(&FILE), state.counters.time.0 += elapsed_ms))
+    };
     assert!(fails_if_gone_after(59_000) && !fails_if_gone_after(60_000));
 }
 
@@ -165,7 +191,8 @@ fn a_merge_keeps_the_bytes_of_its_revisions() {
 
     assert!(!fails_after_merge(100, &[head, tail(50)]));
     assert!(
-        fails_after_merge(100, &[head, tail(0)]) && fails_after_merge(100, &[extent(0..50, 1, 1, 4), tail(50)]),
+        fails_after_merge(100, &[head, tail(0)])
+            && fails_after_merge(100, &[extent(0..50, 1, 1, 4), tail(50)]),
         "other bytes"
     );
     assert!(fails_after_merge(100, &[tail(50)]), "lost bytes");

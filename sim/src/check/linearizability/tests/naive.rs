@@ -22,7 +22,8 @@ fn is_explained(state: NameContent, calls: &[Call]) -> bool {
     calls.iter().enumerate().any(|(index, call)| {
         let can_be_first = calls.iter().all(|other| !ended_before(other, call));
         let other_calls = || [&calls[..index], &calls[index + 1..]].concat();
-        can_be_first && step(state, call).is_some_and(|next_state| is_explained(next_state, &other_calls()))
+        can_be_first
+            && step(state, call).is_some_and(|next_state| is_explained(next_state, &other_calls()))
     })
 }
 

@@ -48,15 +48,14 @@ fn planned() -> impl Strategy<Value = PlannedCall> {
         1 => any::<bool>().prop_map(|vanished| CallFate::NeverArrived { vanished }),
         1 => Just(CallFate::Failed),
     ];
-    (operation, fate, 0..=3 * CALL_INTERVAL, 0..=3 * CALL_INTERVAL, prop::bool::weighted(0.2)).prop_map(
-        |(operation, fate, lead_time, response_delay, is_vague)| PlannedCall {
+    (operation, fate, 0..=3 * CALL_INTERVAL, 0..=3 * CALL_INTERVAL, prop::bool::weighted(0.2))
+        .prop_map(|(operation, fate, lead_time, response_delay, is_vague)| PlannedCall {
             operation,
             fate,
             lead_time,
             response_delay,
             is_vague,
-        },
-    )
+        })
 }
 
 /// Generates linearizable histories.
@@ -78,10 +77,12 @@ pub(super) fn with_one_change(calls_max: usize) -> impl Strategy<Value = Vec<Tes
 
 /// Generates calls with random outcomes and times.
 pub(super) fn nonsense(calls_max: usize) -> impl Strategy<Value = Vec<TestCall>> {
-    let call = (planned(), any::<prop::sample::Index>(), 0..40_u64).prop_map(|(planned, outcome, invoked)| {
-        let PlannedCall { operation, response_delay, .. } = planned;
-        of(operation, *outcome.get(&outcomes(operation)), invoked, invoked + response_delay / 2)
-    });
+    let call = (planned(), any::<prop::sample::Index>(), 0..40_u64).prop_map(
+        |(planned, outcome, invoked)| {
+            let PlannedCall { operation, response_delay, .. } = planned;
+            of(operation, *outcome.get(&outcomes(operation)), invoked, invoked + response_delay / 2)
+        },
+    );
     vec(call, 1..=calls_max)
 }
 

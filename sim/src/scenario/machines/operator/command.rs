@@ -70,7 +70,8 @@ impl<'o> Operator<'o> {
 
             // Sometimes schedule a power cut at one of the next file changes.
             let steps = if self.chance(500_000) { 6 } else { 30 };
-            host.system.state.lock().cut_after = if self.chance(CUT_PPM) { Some(self.up_to(steps)) } else { None };
+            host.system.state.lock().cut_after =
+                if self.chance(CUT_PPM) { Some(self.up_to(steps)) } else { None };
 
             let disturbance = async {
                 self.disturb(host).await;
@@ -88,8 +89,10 @@ impl<'o> Operator<'o> {
 
             if let Some(outcome) = outcome {
                 let outcome = outcome.unwrap_or_else(|_| Err(Failure::interrupted()));
-                self.trace
-                    .record("operator", format_args!("{}: {line}: {:?}", host.name(), outcome.as_ref().map(drop)));
+                self.trace.record(
+                    "operator",
+                    format_args!("{}: {line}: {:?}", host.name(), outcome.as_ref().map(drop)),
+                );
                 self.tally.operation("command", if outcome.is_ok() { "done" } else { "failed" });
                 return outcome;
             }
@@ -130,8 +133,12 @@ impl<'o> Operator<'o> {
     /// Joins a new machine with two or three disks, and enables its service.
     pub async fn join(&self) -> Verdict {
         let host = self.unused_host();
-        let invitation =
-            self.user.client().joining().invite(InvitedRole::Storage, 1, Duration::from_secs(3600)).await?;
+        let invitation = self
+            .user
+            .client()
+            .joining()
+            .invite(InvitedRole::Storage, 1, Duration::from_secs(3600))
+            .await?;
 
         let joining = Joining {
             data: (0..=self.up_to(1) + 1).map(|_| named(&host.mount(None))).collect(),
@@ -143,8 +150,9 @@ impl<'o> Operator<'o> {
             ..Joining::default()
         };
 
-        let outcome =
-            self.run(host, "join", async |world| joining.run(world, &host.directory, &invitation).await).await;
+        let outcome = self
+            .run(host, "join", async |world| joining.run(world, &host.directory, &invitation).await)
+            .await;
         outcome.map_err(|failure| must_succeed("join", &failure))?;
 
         host.is_enabled.send_replace(true);
@@ -161,7 +169,10 @@ impl<'o> Operator<'o> {
         let add = async |world: &World, file: &MachineFile, client: &Client| {
             disks::add(world, &host.directory, file, client, &data, Waivers::default()).await
         };
-        let (file, _) = self.run_joined(host, &line, add).await.map_err(|failure| must_succeed(&line, &failure))?;
+        let (file, _) = self
+            .run_joined(host, &line, add)
+            .await
+            .map_err(|failure| must_succeed(&line, &failure))?;
 
         let node = file.nodes.iter().find(|node| node.data.as_ref() == Some(&point));
         Ok(ChosenDisk::of(host, node.ok_or("the new disk has no node")?))
@@ -185,10 +196,13 @@ impl<'o> Operator<'o> {
 
     /// Runs `leave`, which may be refused, and records the disks that it releases.
     pub(super) async fn leave(&self, host: &'o Host) -> Verdict {
-        let command = async |world: &World| leave(world, &host.directory, host.directory.read()?, false).await;
+        let command = async |world: &World| {
+            leave(world, &host.directory, host.directory.read()?, false).await
+        };
         let outcome = self.run(host, "leave", command).await;
 
-        // Count "revoked" as success: after a power cut that follows the removal, the repeated command only sees that its key is revoked.
+        // Count "revoked" as success: after a power cut that follows the removal, the repeated
+        // command only sees that its key is revoked.
         let has_left = match &outcome {
             Ok(_) => true,
             Err(failure) => failure.message.contains("revoked"),
@@ -197,7 +211,9 @@ impl<'o> Operator<'o> {
             self.members.borrow_mut().retain(|member| member.name() != host.name());
         }
 
-        for data in outcome.into_iter().flatten().filter(|data| data.removal != Some(Removal::Earlier)) {
+        for data in
+            outcome.into_iter().flatten().filter(|data| data.removal != Some(Removal::Earlier))
+        {
             self.release(host, host.drive_index(&data.directory), "leave")?;
         }
         Ok(())
@@ -205,8 +221,13 @@ impl<'o> Operator<'o> {
 
     /// Mounts a new disk and runs `disks replace`.
     ///
-    /// With `is_in_place`, the new disk takes over the old mount point. If the command is refused, mounts the old disk again and returns false.
-    pub(super) async fn replace(&self, disk: &ChosenDisk<'o>, is_in_place: bool) -> Result<bool, AnyError> {
+    /// With `is_in_place`, the new disk takes over the old mount point. If the command is refused,
+    /// mounts the old disk again and returns false.
+    pub(super) async fn replace(
+        &self,
+        disk: &ChosenDisk<'o>,
+        is_in_place: bool,
+    ) -> Result<bool, AnyError> {
         let host = disk.host;
         let old_index = disk.host.drive_index(&disk.point);
         let point = host.mount(is_in_place.then_some(&disk.point));
@@ -225,8 +246,11 @@ impl<'o> Operator<'o> {
             replacement.run(world, &host.directory, file, client).await
         };
 
-        // Also accept a changed list of nodes as success: an attempt may have finished just before a power cut.
-        if self.run_joined(host, &line, replace).await.is_ok() || host.directory.read()?.nodes != nodes_before {
+        // Also accept a changed list of nodes as success: an attempt may have finished just before
+        // a power cut.
+        if self.run_joined(host, &line, replace).await.is_ok()
+            || host.directory.read()?.nodes != nodes_before
+        {
             return self.release(host, old_index, &line).map(|()| true);
         }
 

@@ -1,17 +1,22 @@
 //! Documents: files that one user edits in every way that keeps the inode.
 //!
-//! A document must have the content of the last acknowledged edit, or of a later edit whose outcome is unknown. An edit must not change the content of the previous revision.
+//! A document must have the content of the last acknowledged edit, or of a later edit whose outcome
+//! is unknown. An edit must not change the content of the previous revision.
 
 use super::{bytes_of, content_failure};
 use crate::check::history::Outcome;
 use crate::check::verdict::{Failure, Verdict};
-use crate::workload::checked_user::{BYTES_ARE_CORRECT, CHUNK_BYTES, CheckedUser, VERSIONS_ARE_NOT_MIXED};
+use crate::workload::checked_user::{
+    BYTES_ARE_CORRECT, CHUNK_BYTES, CheckedUser, VERSIONS_ARE_NOT_MIXED,
+};
 use crate::workload::planned_commit::PlannedCommit;
 use crate::world::random::Random;
 use bytes::Bytes;
 use dfs_client::{Client, ClientError, DownloadRequest, Replace, StageRequest};
 use dfs_core::name::FileName;
-use dfs_core::wire::metadata::{Commit, CommitMode, CommitTarget, EditedRange, Expect, FileInfo, UploadTarget};
+use dfs_core::wire::metadata::{
+    Commit, CommitMode, CommitTarget, EditedRange, Expect, FileInfo, UploadTarget,
+};
 use std::ops::Range;
 use tokio::time::Instant;
 
@@ -33,19 +38,35 @@ enum EditMethod {
 }
 
 impl DocumentEdit {
-    /// Draws an edit of `file`, whose content is `bytes`. All edits except merges write `new_bytes`.
-    fn draw(file: &FileInfo, bytes: &[u8], new_bytes: Vec<u8>, random: &mut Random) -> DocumentEdit {
+    /// Draws an edit of `file`, whose content is `bytes`. All edits except merges write
+    /// `new_bytes`.
+    fn draw(
+        file: &FileInfo,
+        bytes: &[u8],
+        new_bytes: Vec<u8>,
+        random: &mut Random,
+    ) -> DocumentEdit {
         let from = random.within(0..=file.size);
         let to = random.within(from..=file.size.min(from + CHUNK));
         let base = Some(file.revision());
         let end = to + new_bytes.len() as u64;
-        let whole = Commit::whole(CommitTarget::Inode(file.inode), Expect::Revision(file.revision()), file.size);
+        let whole = Commit::whole(
+            CommitTarget::Inode(file.inode),
+            Expect::Revision(file.revision()),
+            file.size,
+        );
 
         // The basic edit punches a hole, writes the new bytes after it, and changes the size.
-        let edit = Commit { ranges: ranges(from..to, to..end), size: end + random.within(0..=CHUNK), ..whole.clone() };
+        let edit = Commit {
+            ranges: ranges(from..to, to..end),
+            size: end + random.within(0..=CHUNK),
+            ..whole.clone()
+        };
 
         let (commit, uploaded) = match random.within(0..=9) {
-            0..=1 => return DocumentEdit { method: EditMethod::Overwrite(from), uploaded: new_bytes },
+            0..=1 => {
+                return DocumentEdit { method: EditMethod::Overwrite(from), uploaded: new_bytes };
+            }
             2..=5 => (Commit { mode: CommitMode::InPlace, ..edit }, new_bytes),
             6 => (Commit { base, ..edit }, new_bytes),
             7 => (edit, new_bytes),
@@ -81,7 +102,11 @@ impl DocumentEdit {
 
                 for range @ EditedRange { span, .. } in &commit.ranges {
                     let part = &mut bytes[span.offset as usize..span.end() as usize];
-                    if range.is_hole() { part.fill(0) } else { part.copy_from_slice(&self.uploaded) }
+                    if range.is_hole() {
+                        part.fill(0)
+                    } else {
+                        part.copy_from_slice(&self.uploaded)
+                    }
                 }
             }
         }
@@ -96,7 +121,9 @@ impl DocumentEdit {
     /// Performs the edit on `file`, and returns the resulting file.
     async fn send(self, client: &Client, file: &FileInfo) -> Result<FileInfo, ClientError> {
         match self.method {
-            EditMethod::Overwrite(offset) => client.overwrite(file, offset, &self.uploaded[..]).await,
+            EditMethod::Overwrite(offset) => {
+                client.overwrite(file, offset, &self.uploaded[..]).await
+            }
             EditMethod::Commit(commit) => {
                 let request = StageRequest {
                     chunk_size: Some(file.chunk_size),
@@ -129,12 +156,17 @@ impl CheckedUser<'_> {
         }
 
         let Some((file, bytes)) = self.read_composed(document, false).await? else {
-            // Always create the document with the same content, because an earlier attempt may have succeeded.
+            // Always create the document with the same content, because an earlier attempt may have
+            // succeeded.
             let initial_bytes = composed.documents.borrow()[document][0].clone();
             let request = self.composed_request(document, Replace::Never)?;
             drop(
-                self.run_with_timeout("edit", document, self.user.client().upload(Bytes::from(initial_bytes), request))
-                    .await?,
+                self.run_with_timeout(
+                    "edit",
+                    document,
+                    self.user.client().upload(Bytes::from(initial_bytes), request),
+                )
+                .await?,
             );
             return Ok(());
         };
@@ -147,35 +179,58 @@ impl CheckedUser<'_> {
         let is_merge = edit.is_merge();
         let verb = if is_merge { "merge" } else { "edit" };
 
-        // Allow the new content before sending the edit, which may take effect even if it returns an error.
+        // Allow the new content before sending the edit, which may take effect even if it returns
+        // an error.
         let expected_bytes = edit.result(bytes.clone());
-        composed.documents.borrow_mut().entry(document.clone()).or_default().push(expected_bytes.clone());
+        composed
+            .documents
+            .borrow_mut()
+            .entry(document.clone())
+            .or_default()
+            .push(expected_bytes.clone());
 
-        let (outcome, message) =
-            match self.run_with_timeout(verb, document, edit.send(self.user.client(), &file)).await? {
-                Ok(new_file)
-                    if new_file.inode != file.inode || !is_merge && new_file.size != expected_bytes.len() as u64 =>
-                {
-                    return Err(content_failure(document, format!("an edit of {file:?} has made {new_file:?}")).into());
+        let (outcome, message) = match self
+            .run_with_timeout(verb, document, edit.send(self.user.client(), &file))
+            .await?
+        {
+            Ok(new_file)
+                if new_file.inode != file.inode
+                    || !is_merge && new_file.size != expected_bytes.len() as u64 =>
+            {
+                return Err(content_failure(
+                    document,
+                    format!("an edit of {file:?} has made {new_file:?}"),
+                )
+                .into());
+            }
+            Ok(new_file) => {
+                // Rule out the other contents only if the revision changed. Until then, an earlier
+                // edit with an unknown outcome can still take effect.
+                if !is_merge && new_file.commit != file.commit {
+                    composed.documents.borrow_mut().insert(document.clone(), vec![expected_bytes]);
                 }
-                Ok(new_file) => {
-                    // Rule out the other contents only if the revision changed. Until then, an earlier edit with an unknown outcome can still take effect.
-                    if !is_merge && new_file.commit != file.commit {
-                        composed.documents.borrow_mut().insert(document.clone(), vec![expected_bytes]);
-                    }
-                    (Outcome::Done, format!("revision {}, {} bytes", new_file.revision(), new_file.size))
-                }
-                Err(error) => (Outcome::Unknown, error.to_string()),
-            };
+                (
+                    Outcome::Done,
+                    format!("revision {}, {} bytes", new_file.revision(), new_file.size),
+                )
+            }
+            Err(error) => (Outcome::Unknown, error.to_string()),
+        };
 
         self.log(verb, document, start, outcome, message);
 
-        if is_merge || random.chance(300_000) { self.check_revision(&file, &bytes).await } else { Ok(()) }
+        if is_merge || random.chance(300_000) {
+            self.check_revision(&file, &bytes).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks that the revision from before an edit still has the content `bytes`.
     async fn check_revision(&self, file: &FileInfo, bytes: &[u8]) -> Verdict {
-        let download = async { self.user.client().download(file, &DownloadRequest::default())?.read_all().await };
+        let download = async {
+            self.user.client().download(file, &DownloadRequest::default())?.read_all().await
+        };
         let detail = match self.run_with_timeout("read", &file.name, download).await? {
             Ok(read) if read != bytes => "has other bytes",
             Err(ClientError::NotFound { .. }) => "is gone",
@@ -185,12 +240,17 @@ impl CheckedUser<'_> {
             }
         };
 
-        let detail = format!("revision {} of {} {detail} after an edit", file.revision(), file.name);
+        let detail =
+            format!("revision {} of {} {detail} after an edit", file.revision(), file.name);
         Err(Failure::correctness(VERSIONS_ARE_NOT_MIXED, detail).into())
     }
 
     /// Checks that `bytes` is one of the contents that the document may have.
-    pub(super) fn check_document(&self, document: &FileName, bytes: &Vec<u8>) -> Result<(), Failure> {
+    pub(super) fn check_document(
+        &self,
+        document: &FileName,
+        bytes: &Vec<u8>,
+    ) -> Result<(), Failure> {
         self.shared.tally.checked(BYTES_ARE_CORRECT, 1);
         let is_known = self.shared.composed.documents.borrow()[document].contains(bytes);
         if is_known {

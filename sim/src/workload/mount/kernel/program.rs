@@ -1,6 +1,7 @@
 //! Concurrent processes that share one mount's kernel and can lock files.
 //!
-//! Deliberately absent: `fork` with open files. A lock therefore always belongs to the process that took it.
+//! Deliberately absent: `fork` with open files. A lock therefore always belongs to the process that
+//! took it.
 
 use super::Kernel;
 use crate::check::verdict::AnyError;
@@ -10,7 +11,9 @@ use crate::workload::mount::interface::mount;
 use dfs_client::FileName;
 use dfs_core::time::FileTime;
 use dfs_core::wire::metadata::{FileAttributes, FileOwner, Lock, LockKind, LockMode};
-use dfs_mount::{AttributeRequest, Attributes, Caller, Errno, FileSystem, InodeNumber, KernelCache, LockRequest};
+use dfs_mount::{
+    AttributeRequest, Attributes, Caller, Errno, FileSystem, InodeNumber, KernelCache, LockRequest,
+};
 use std::cell::Cell;
 use std::fmt::{Debug, Display};
 use std::ops::Range;
@@ -42,11 +45,18 @@ pub struct LockCall {
 
 impl LockCall {
     /// An exclusive `flock` that does not wait.
-    pub const FLOCK: LockCall = LockCall { kind: LockKind::Flock, ..LockCall::record(Lock::WHOLE_FILE) };
+    pub const FLOCK: LockCall =
+        LockCall { kind: LockKind::Flock, ..LockCall::record(Lock::WHOLE_FILE) };
 
     /// Returns an exclusive record lock that does not wait.
     pub const fn record(range: Range<u64>) -> LockCall {
-        LockCall { kind: LockKind::Record, mode: Some(LockMode::Exclusive), range, waits: false, alarm: None }
+        LockCall {
+            kind: LockKind::Record,
+            mode: Some(LockMode::Exclusive),
+            range,
+            waits: false,
+            alarm: None,
+        }
     }
 
     /// Returns the blocking variant of this call, which fails with `EINTR` after `alarm`.
@@ -72,12 +82,25 @@ impl<'w> Program<'w> {
     ///
     /// # Errors
     /// The cluster does not respond.
-    pub async fn mount_twice(users: &[CheckedUser<'w>], root: &str) -> Result<[Program<'w>; 2], AnyError> {
+    pub async fn mount_twice(
+        users: &[CheckedUser<'w>],
+        root: &str,
+    ) -> Result<[Program<'w>; 2], AnyError> {
         let root = FileName::new(root)?;
-        users[1].user.client().tree().make_directory(root.clone(), FileAttributes::from(FileTime(0))).await?;
+        users[1]
+            .user
+            .client()
+            .tree()
+            .make_directory(root.clone(), FileAttributes::from(FileTime(0)))
+            .await?;
 
         let start = async |machine: CheckedUser<'w>| -> Result<Program<'w>, AnyError> {
-            Ok(Program { machine, kernel: mount(machine.user, &root).await?, last_process: Rc::default() }.spawn())
+            Ok(Program {
+                machine,
+                kernel: mount(machine.user, &root).await?,
+                last_process: Rc::default(),
+            }
+            .spawn())
         };
         Ok([start(users[0]).await?, start(users[1]).await?])
     }
@@ -118,11 +141,14 @@ impl<'w> Program<'w> {
 
         let execute = async {
             let result = match &call {
-                Call::Read(descriptor, _) | Call::Write(descriptor, ..) => self.use_pages(*descriptor, &call).await,
+                Call::Read(descriptor, _) | Call::Write(descriptor, ..) => {
+                    self.use_pages(*descriptor, &call).await
+                }
                 _ => self.kernel.execute(&call).await,
             };
 
-            // Release closed handles now instead of at the next call, because the release unlocks an `flock`.
+            // Release closed handles now instead of at the next call, because the release unlocks
+            // an `flock`.
             for handle in std::mem::take(&mut self.kernel.closed) {
                 self.kernel.files.release(handle).await?;
             }
@@ -141,7 +167,8 @@ impl<'w> Program<'w> {
         let owner = if kind == LockKind::Flock { handle.0 } else { process.into() };
 
         let execute = async {
-            let request = self.kernel.files.lock(handle, LockRequest { kind, owner, mode, range, waits });
+            let request =
+                self.kernel.files.lock(handle, LockRequest { kind, owner, mode, range, waits });
             let result = timeout(alarm.unwrap_or(Duration::MAX), request).await;
             result.unwrap_or(Err(Errno::INTR)).map(|()| Reply::Done)
         };
@@ -149,9 +176,19 @@ impl<'w> Program<'w> {
     }
 
     /// Changes the attributes of an open file: fchmod(2), fchown(2) or futimens(3).
-    pub async fn set_attributes(&self, descriptor: Descriptor, request: AttributeRequest) -> Result<(), Errno> {
+    pub async fn set_attributes(
+        &self,
+        descriptor: Descriptor,
+        request: AttributeRequest,
+    ) -> Result<(), Errno> {
         let execute = self.kernel.set_attributes(self.kernel.file(&descriptor)?, request);
-        run(self.machine, self.kernel.process, format!("SetAttributes({descriptor}, {request:?})"), execute).await
+        run(
+            self.machine,
+            self.kernel.process,
+            format!("SetAttributes({descriptor}, {request:?})"),
+            execute,
+        )
+        .await
     }
 
     /// Returns the attributes of a file in the mounted directory: stat(2).
@@ -181,7 +218,8 @@ impl<'w> Program<'w> {
 
     /// Executes a read or write while holding the file's page lock.
     ///
-    /// Linux locks the pages during such a call, so any other use or invalidation of them waits until the call returns.
+    /// Linux locks the pages during such a call, so any other use or invalidation of them waits
+    /// until the call returns.
     async fn use_pages(&mut self, descriptor: Descriptor, call: &Call) -> Result<Reply, Errno> {
         let inode = self.kernel.file(&descriptor)?.inode;
         let page_lock = Arc::clone(&self.kernel.caches().inode(inode).page_lock);
@@ -190,8 +228,10 @@ impl<'w> Program<'w> {
         let drops_before = self.kernel.caches().inode(inode).drops;
         let result = self.kernel.execute(call).await;
 
-        // Drop the pages after a failure, as Linux does. Also repeat an invalidation that arrived during the call.
-        let must_drop_pages = result.is_err() || self.kernel.caches().inode(inode).drops != drops_before;
+        // Drop the pages after a failure, as Linux does. Also repeat an invalidation that arrived
+        // during the call.
+        let must_drop_pages =
+            result.is_err() || self.kernel.caches().inode(inode).drops != drops_before;
         if must_drop_pages {
             self.drop_pages(descriptor);
         }
@@ -208,12 +248,13 @@ async fn run<T: Debug>(
     execute: impl Future<Output = Result<T, Errno>>,
 ) -> Result<T, Errno> {
     // Allow extra time, because one system call can take several client operations.
-    let result = timeout(4 * OPERATION_TIMEOUT, machine.user.process().run(Box::pin(execute))).await;
+    let result =
+        timeout(4 * OPERATION_TIMEOUT, machine.user.process().run(Box::pin(execute))).await;
     let result = result.unwrap_or(Err(Errno::TIMEDOUT));
 
-    machine
-        .shared
-        .trace
-        .record("program", format_args!("user {} process {process}: {call}: {result:?}", machine.number));
+    machine.shared.trace.record(
+        "program",
+        format_args!("user {} process {process}: {call}: {result:?}", machine.number),
+    );
     result
 }

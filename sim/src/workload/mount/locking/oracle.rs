@@ -1,7 +1,8 @@
 //! Checks that a lock provides mutual exclusion, from the results of its holders' calls.
 //!
-//! A *turn* lasts from the return of a lock call until the unlock. Turns may overlap, because a paused holder does not know
-//! that it has lost its lock. It may also read old values. But of two such holders only one may change anything:
+//! A *turn* lasts from the return of a lock call until the unlock. Turns may overlap, because a
+//! paused holder does not know that it has lost its lock. It may also read old values. But of two
+//! such holders only one may change anything:
 //!
 //! - Only one turn stores each count. Otherwise an increment is lost.
 //! - If turn A makes a successful change while turn B is open, all later changes by B must fail.
@@ -68,7 +69,9 @@ impl CounterOracle {
 
     /// Checks the bytes that a turn read. Returns the value that the turn must write next.
     pub fn handle_read(&mut self, turn: Turn, bytes: &[u8]) -> Result<CounterValue, String> {
-        let is_known = |value: &CounterValue| *value == CounterValue::default() || self.written.contains(value);
+        let is_known = |value: &CounterValue| {
+            *value == CounterValue::default() || self.written.contains(value)
+        };
         let Some(value) = CounterValue::decode(bytes).filter(is_known) else {
             return Err(format!("no turn wrote {bytes:?}"));
         };
@@ -80,10 +83,15 @@ impl CounterOracle {
     }
 
     /// Records a value that was acknowledged or read. Fails if another turn stored the same count.
-    pub fn handle_stored(&mut self, CounterValue { count, turn }: CounterValue) -> Result<(), String> {
+    pub fn handle_stored(
+        &mut self,
+        CounterValue { count, turn }: CounterValue,
+    ) -> Result<(), String> {
         let first_turn = *self.stored.entry(count).or_insert(turn);
         if first_turn != turn {
-            return Err(format!("an increment is lost: turns {first_turn} and {turn} both stored {count}"));
+            return Err(format!(
+                "an increment is lost: turns {first_turn} and {turn} both stored {count}"
+            ));
         }
         Ok(())
     }
@@ -98,10 +106,13 @@ impl CounterOracle {
         PendingChange { turn, last_turn, successor }: PendingChange,
     ) -> Result<(), String> {
         if let Some(successor) = successor {
-            return Err(format!("turn {turn} has changed something after turn {successor} had taken over its lock"));
+            return Err(format!(
+                "turn {turn} has changed something after turn {successor} had taken over its lock"
+            ));
         }
 
-        // This turn held the lock during the change, so every other turn that was open by then has lost it.
+        // This turn held the lock during the change, so every other turn that was open by then has
+        // lost it.
         for (other_turn, successor) in self.open.range_mut(..=last_turn) {
             if *other_turn != turn {
                 *successor = Some(turn);
@@ -123,8 +134,12 @@ mod tests {
             oracle.handle_read(turn, &CounterValue::default().encode()).unwrap()
         });
 
-        assert!(oracle.handle_stored(second).is_ok() && oracle.handle_read(3, &second.encode()).is_ok());
-        assert!(oracle.handle_stored(first).is_err() && oracle.handle_read(3, &first.encode()).is_err());
+        assert!(
+            oracle.handle_stored(second).is_ok() && oracle.handle_read(3, &second.encode()).is_ok()
+        );
+        assert!(
+            oracle.handle_stored(first).is_err() && oracle.handle_read(3, &first.encode()).is_err()
+        );
         assert!(oracle.handle_read(3, &CounterValue { count: 7, turn: 2 }.encode()).is_err());
         assert!(oracle.handle_read(3, &[]).is_err());
     }
@@ -148,6 +163,9 @@ mod tests {
         let change = oracle.begin_change(first);
         let second = oracle.begin_turn();
 
-        assert!(oracle.handle_changed(change).is_ok() && oracle.handle_changed(oracle.begin_change(second)).is_ok());
+        assert!(
+            oracle.handle_changed(change).is_ok()
+                && oracle.handle_changed(oracle.begin_change(second)).is_ok()
+        );
     }
 }

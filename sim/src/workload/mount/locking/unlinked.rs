@@ -1,6 +1,7 @@
 //! A program that keeps using a file after its name was removed and purged.
 //!
-//! Faults can prevent the mount from claiming the file before the purge. The program then gets errors, but never wrong bytes.
+//! Faults can prevent the mount from claiming the file before the purge. The program then gets
+//! errors, but never wrong bytes.
 
 use super::{LockedCounters, ROOT, TaskError};
 use crate::check::verdict::Verdict;
@@ -14,7 +15,8 @@ use std::time::Duration;
 /// Name of the guarantee that an open file keeps its bytes after its last name was removed.
 pub const OPEN_FILES_STAY: &str = "open-files-stay";
 
-/// Number of writes to an unlinked file. The pauses between them add up to more than the purge delay.
+/// Number of writes to an unlinked file. The pauses between them add up to more than the purge
+/// delay.
 const WRITES: u64 = 8;
 const PAUSE: Duration = Duration::from_millis(2 * PURGE_DELAY_MS / WRITES);
 /// The program reads the file back after this many writes.
@@ -28,7 +30,9 @@ impl LockedCounters<'_> {
             let mut remover = self.mounts[random.index(2)].spawn();
             gate.rest(PAUSE).await;
 
-            let result = use_file(&format!("unlinked-{number}"), &mut user, &mut remover, &mut random, gate).await;
+            let result =
+                use_file(&format!("unlinked-{number}"), &mut user, &mut remover, &mut random, gate)
+                    .await;
             user.close_all().await;
             self.judge(OPEN_FILES_STAY, result)?;
         }
@@ -36,7 +40,8 @@ impl LockedCounters<'_> {
     }
 }
 
-/// Lets `user` append to a new file and read it back. `remover` unlinks and purges the file after the first write.
+/// Lets `user` append to a new file and read it back. `remover` unlinks and purges the file after
+/// the first write.
 async fn use_file(
     name: &str,
     user: &mut Program<'_>,
@@ -67,7 +72,9 @@ async fn use_file(
             user.drop_pages(1);
             let reply = user.call(Call::Read(1, 0..u64::MAX)).await?;
             if reply != Reply::Bytes(content.clone().into()) {
-                return Err(format!("{name} has {reply:?} instead of its {} bytes", content.len()).into());
+                return Err(
+                    format!("{name} has {reply:?} instead of its {} bytes", content.len()).into()
+                );
             }
         }
     }

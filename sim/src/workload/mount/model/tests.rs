@@ -16,7 +16,9 @@ fn after(calls: &[(Interface, Call)]) -> Model {
 ///
 /// "missing" stands for `ENOENT`.
 fn readable(model: &mut Model, interface: Interface) -> Vec<&'static str> {
-    let result = |text: &'static str| if text == "missing" { Err(Errno::NOENT) } else { Ok(Reply::Bytes(text.into())) };
+    let result = |text: &'static str| {
+        if text == "missing" { Err(Errno::NOENT) } else { Ok(Reply::Bytes(text.into())) }
+    };
     let read = Call::ReadFile("/f".into());
 
     ["missing", "", "a", "ab", "b"]
@@ -44,18 +46,26 @@ fn other_interfaces_see_at_least_what_was_synced() {
 
 #[test]
 fn other_interfaces_see_what_an_idle_writer_has_written() {
-    let calls = [Call::Open(0, "/f".into(), Access::APPEND), Call::Write(0, 0, "a".into()), Call::Idle];
+    let calls =
+        [Call::Open(0, "/f".into(), Access::APPEND), Call::Write(0, 0, "a".into()), Call::Idle];
     assert_eq!(readable(&mut after(&calls.map(|call| (MountA, call))), MountB), ["a"]);
 }
 
 #[test]
 fn a_killed_mount_loses_only_what_was_not_synced() {
-    let calls = [Call::Open(0, "/f".into(), Access::APPEND), Call::Write(0, 0, "a".into()), Call::Sync(0), Call::Kill];
+    let calls = [
+        Call::Open(0, "/f".into(), Access::APPEND),
+        Call::Write(0, 0, "a".into()),
+        Call::Sync(0),
+        Call::Kill,
+    ];
     let mut model = after(&calls.map(|call| (MountA, call)));
 
     assert_eq!(model.unsettled(), ["/f"]);
     assert!(model.settle("/f", &Err(Errno::NOENT)).is_err());
-    assert!(model.settle("/f", &Ok(Reply::Bytes("a".into()))).is_ok() && model.unsettled().is_empty());
+    assert!(
+        model.settle("/f", &Ok(Reply::Bytes("a".into()))).is_ok() && model.unsettled().is_empty()
+    );
 }
 
 #[test]

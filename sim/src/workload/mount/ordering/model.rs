@@ -1,7 +1,8 @@
 //! Models one file on a local disk, which programs in two mounts change in turn.
 //!
-//! Every change except a write takes effect during its call. A write takes effect at any time between its call and the moment when its mount must
-//! store it. The model therefore keeps every state that is consistent with the results so far.
+//! Every change except a write takes effect during its call. A write takes effect at any time
+//! between its call and the moment when its mount must store it. The model therefore keeps every
+//! state that is consistent with the results so far.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -61,10 +62,14 @@ impl Contents {
         }
 
         match change {
-            Change::Write(offset, bytes) => self.pending_writes[mount].push((*offset, bytes.clone())),
+            Change::Write(offset, bytes) => {
+                self.pending_writes[mount].push((*offset, bytes.clone()))
+            }
             Change::Truncate(size) => self.stored.resize(*size as usize, 0),
             Change::Hole(range) => {
-                for byte in self.stored.iter_mut().take(range.end as usize).skip(range.start as usize) {
+                for byte in
+                    self.stored.iter_mut().take(range.end as usize).skip(range.start as usize)
+                {
                     *byte = 0;
                 }
             }
@@ -93,7 +98,8 @@ impl LocalDisk {
             };
         }
 
-        self.possible_states = self.after_any_stores().map(|contents| contents.after(mount, change)).collect();
+        self.possible_states =
+            self.after_any_stores().map(|contents| contents.after(mount, change)).collect();
     }
 
     /// Checks the result of `stat`. The error describes the mismatch.
@@ -124,9 +130,12 @@ impl LocalDisk {
     /// Returns all possible states after none, one or both of the mounts store their writes.
     fn after_any_stores(&self) -> impl Iterator<Item = Contents> {
         const ORDERS: [&[usize]; 5] = [&[], &[0], &[1], &[0, 1], &[1, 0]];
-        let store_in_order =
-            |contents: &Contents, order: &[usize]| order.iter().copied().fold(contents.clone(), Contents::stored_by);
-        self.possible_states.iter().flat_map(move |contents| ORDERS.map(|order| store_in_order(contents, order)))
+        let store_in_order = |contents: &Contents, order: &[usize]| {
+            order.iter().copied().fold(contents.clone(), Contents::stored_by)
+        };
+        self.possible_states
+            .iter()
+            .flat_map(move |contents| ORDERS.map(|order| store_in_order(contents, order)))
     }
 }
 
@@ -152,9 +161,17 @@ mod tests {
         let write = |mount, text: &str| (mount, Change::Write(0, text.into()));
 
         assert_eq!(readable(&[write(0, "a")]), ["", "a"]);
-        assert_eq!(readable(&[write(0, "a"), write(1, "bb"), (1, Change::Store), (0, Change::Store)]), ["bb", "ab"]);
         assert_eq!(
-            readable(&[(0, Change::Truncate(0)), write(1, "bb"), (1, Change::Store), (0, Change::Store)]),
+            readable(&[write(0, "a"), write(1, "bb"), (1, Change::Store), (0, Change::Store)]),
+            ["bb", "ab"]
+        );
+        assert_eq!(
+            readable(&[
+                (0, Change::Truncate(0)),
+                write(1, "bb"),
+                (1, Change::Store),
+                (0, Change::Store)
+            ]),
             ["bb"]
         );
     }

@@ -461,7 +461,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
         let mut in_flight = FuturesUnordered::new();
         let mut last_name = None;
 
-        while self.report.stopped.is_none() {
+        'names: while self.report.stopped.is_none() {
             let mut item = match trash.next_in(scope).await {
                 Ok(Some(item)) => item,
                 result => {
@@ -481,11 +481,18 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
             if let RestoreScope::AsOf(age) = scope {
                 // Take the name's oldest trash item after that time: it holds the contents that the
                 // name had then.
-                while let Some(older_item) = trash
-                    .next_if(|next| selection.has(next) && next.entry.text() == item.entry.text())
-                    .await?
-                {
-                    item = older_item;
+                loop {
+                    let is_older_item = |next: &DeletedFile| {
+                        selection.has(next) && next.entry.text() == item.entry.text()
+                    };
+                    match trash.next_if(is_older_item).await {
+                        Ok(Some(older_item)) => item = older_item,
+                        Ok(None) => break,
+                        Err(error) => {
+                            self.report.stopped = Some(error);
+                            break 'names;
+                        }
+                    }
                 }
 
                 let is_too_new = item
@@ -532,6 +539,7 @@ impl<F: FnMut(&ListEntry, &ClientError)> RestoreRun<'_, F> {
             }
         }
 
+        // Finish these even after an error, because one may have to undo its replacement.
         while let Some((entry, result)) = in_flight.next().await {
             self.count(&entry, result.map(|()| true));
         }

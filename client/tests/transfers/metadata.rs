@@ -605,7 +605,7 @@ impl Dispatch for Member {
                 }
                 ListDeleted::METHOD => {
                     answer(inbound, metadata, required_leader, |request| {
-                        Ok(metadata.with(|namespace| namespace.list_deleted(&request)))
+                        metadata.with(|namespace| namespace.list_deleted(&request))
                     })
                     .await
                 }

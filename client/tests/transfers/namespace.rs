@@ -27,6 +27,8 @@ pub struct Namespace {
     trash: Vec<DeletedFile>,
     /// A file that refuses edits with `TooManyExtents` until it is merged.
     full: Option<InodeId>,
+    /// The number of trash pages that are served before one request is refused.
+    pub trash_pages_until_refusal: Option<u32>,
 }
 
 impl Namespace {
@@ -116,7 +118,12 @@ impl Namespace {
         }
     }
 
-    pub fn list_deleted(&self, request: &ListDeleted) -> DeletedPage {
+    pub fn list_deleted(&mut self, request: &ListDeleted) -> Result<DeletedPage, Refusal> {
+        match self.trash_pages_until_refusal.take() {
+            Some(0) => return Err(Refusal::Malformed),
+            pages => self.trash_pages_until_refusal = pages.map(|pages| pages - 1),
+        }
+
         // Invert the number in the key, so that the newest item of each name sorts first.
         let key = |item: &DeletedFile| {
             [&item.entry.text()[..], &[0], &(!item.number).to_be_bytes()].concat()
@@ -128,7 +135,7 @@ impl Namespace {
         files.sort_by_key(|item| (item.entry.text(), Reverse(item.number)));
 
         let next = (files.len() > PAGE).then(|| key(&files[PAGE - 1]));
-        DeletedPage { files: files.into_iter().take(PAGE).collect(), next }
+        Ok(DeletedPage { files: files.into_iter().take(PAGE).collect(), next })
     }
 
     /// Executes a commit. Its upload is given as one extent.

@@ -186,3 +186,21 @@ async fn copied_directories_keep_their_times() {
         async |prefix| entries(&client, prefix).await.iter().map(attributes).collect::<Vec<_>>();
     assert_eq!(attributes_below("q/").await, attributes_below("p/").await);
 }
+
+#[tokio::test]
+async fn restores_in_flight_finish_after_the_listing_fails() {
+    let cluster = Cluster::start();
+    let client = cluster.client();
+    for name in ["p/a", "p/b", "p/c"] {
+        upload(&client, name, 1).await.unwrap();
+    }
+    delete(&client, "p/").await;
+
+    // Refuse the second page of the second listing, which may have older items of `p/b`.
+    cluster.metadata.with(|files| files.trash_pages_until_refusal = Some(3));
+    let restoration = client.tree().restore_all("p/", RestoreScope::AsOf(MINUTE), |_, _| {}).await;
+
+    assert!(restoration.stopped.is_some());
+    assert_eq!(restoration.files, 1, "{restoration:?}");
+    client.tree().stat(named("p/a")).await.unwrap();
+}

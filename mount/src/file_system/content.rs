@@ -92,11 +92,14 @@ impl FileSystem {
         target: HandleNumber,
         offset: u64,
     ) -> Result<u32, Errno> {
-        let source = self.volume.file(source)?;
+        let source_file = self.volume.file(source)?;
+        // Fail if the source's handle has lost a lock.
+        self.volume.session_of_handle(&source_file, source)?;
+
         let file = self.volume.file(target)?;
         let session = self.session_through(target, &file)?;
 
-        let outcome = self.volume.copy_range(&source, span, &file, offset, session).await;
+        let outcome = self.volume.copy_range(&source_file, span, &file, offset, session).await;
         match outcome {
             Ok(_) => self.end_operation(),
             Err(error) => self.handle_failure(target, &file, error),

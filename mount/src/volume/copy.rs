@@ -75,8 +75,11 @@ impl Volume {
         file: &OpenFile,
         span: FileSpan,
     ) -> Result<Revision, Errno> {
-        let find_revision =
-            || file.check_readable().map(|()| file.inode.state.lock().revision_with(span));
+        let find_revision = || {
+            file.check_readable()
+                .and(self.check_revision(file))
+                .map(|()| file.inode.state.lock().revision_with(span))
+        };
         if let Some(revision) = find_revision()? {
             return Ok(revision);
         }

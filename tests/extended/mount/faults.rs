@@ -112,3 +112,17 @@ fn df_never_shows_a_full_cluster_during_an_election() {
         soon has_room; $DFS cluster kill {leader}; for _ in {{1..150}}; do has_room; sleep 0.02; done"#
     ));
 }
+
+#[test]
+fn a_copy_fails_if_a_recovery_has_lost_the_bytes_of_its_open_source() {
+    needs!("python3");
+    Mounted::new(Cluster::start(1, 1), &[]).run(
+        r#"node=$DFS_CLUSTER/nodes/metadata-1
+        seq 50000 >f; $DFS meta backup $LOCAL/backup; seq 60000 >f; exec 3<f
+        $DFS cluster kill metadata-1 --dir $DFS_CLUSTER; rm -r $node/data
+        $DFS meta recover --config $node/node.toml --from $LOCAL/backup
+        $DFS cluster restart metadata-1 --dir $DFS_CLUSTER
+        is 50000 tail -n 1 f; exec 4>copy
+        fails Input/output python3 -c 'import os; os.copy_file_range(3, 4, 100000)'"#,
+    );
+}

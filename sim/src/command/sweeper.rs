@@ -15,7 +15,7 @@ pub use process::ProcessLauncher;
 pub use seeds::{SeedRange, is_repeated};
 pub use total::SweepTotal;
 
-use crate::command::report::{ENDS_IN_REAL_TIME, FailureSummary};
+use crate::command::report::{ENDS_IN_REAL_TIME, FailureSummary, RunSummary};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::future::Future;
@@ -119,18 +119,14 @@ async fn run_seed(settings: &SweepSettings, seed: u64) -> io::Result<Option<Swee
     let Some(mut summary) = launcher.run(seed).await? else { return Ok(None) };
 
     // Do not compare a run that hit the real-time limit: it may stop at another point next time.
-    let is_timeout = |guarantee: &str| guarantee == ENDS_IN_REAL_TIME;
-    let has_timed_out =
-        summary.failure.as_ref().is_some_and(|failure| is_timeout(&failure.guarantee));
-    if has_timed_out || !is_repeated(seed, settings.twice_percent) {
+    if has_timed_out(&summary) || !is_repeated(seed, settings.twice_percent) {
         return Ok(Some(SweepEntry { summary, repetition: None }));
     }
 
     let Some(second_run) = launcher.run(seed).await? else { return Ok(None) };
-    if second_run.trace == summary.trace
-        || second_run.failure.is_some_and(|failure| is_timeout(&failure.guarantee))
-    {
-        return Ok(Some(SweepEntry { summary, repetition: Some(SecondRun::Same) }));
+    let repetition = compare(&summary, &second_run);
+    if repetition != Some(SecondRun::Differs) {
+        return Ok(Some(SweepEntry { summary, repetition }));
     }
 
     // The hashes differ. Run the seed again with full traces to find out where.
@@ -148,4 +144,36 @@ async fn run_seed(settings: &SweepSettings, seed: u64) -> io::Result<Option<Swee
         replay,
     });
     Ok(Some(SweepEntry { summary, repetition: Some(SecondRun::Differs) }))
+}
+
+/// Compares the traces of two runs. Returns `None` if the second run timed out.
+fn compare(first: &RunSummary, second: &RunSummary) -> Option<SecondRun> {
+    if has_timed_out(second) {
+        return None;
+    }
+    Some(if first.trace == second.trace { SecondRun::Same } else { SecondRun::Differs })
+}
+
+fn has_timed_out(run: &RunSummary) -> bool {
+    run.failure.as_ref().is_some_and(|failure| failure.guarantee == ENDS_IN_REAL_TIME)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::verdict::Failure;
+    use crate::command::report::RunSpec;
+
+    #[test]
+    fn a_second_run_that_timed_out_is_not_compared() {
+        let spec = RunSpec { scenario: "random".to_owned(), seed: 1, hours: None };
+        let first = RunSummary::empty(spec);
+        let mut second = RunSummary { trace: "other".to_owned(), ..first.clone() };
+        assert_eq!(compare(&first, &first), Some(SecondRun::Same));
+        assert_eq!(compare(&first, &second), Some(SecondRun::Differs));
+
+        let timeout = Failure::crash(ENDS_IN_REAL_TIME, "too slow");
+        second.failure = Some(FailureSummary::new(&timeout, &first.spec, "build"));
+        assert_eq!(compare(&first, &second), None);
+    }
 }

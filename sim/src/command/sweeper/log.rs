@@ -17,7 +17,7 @@ pub struct SweepEntry {
     /// The result of the first run of the seed.
     #[serde(flatten)]
     pub summary: RunSummary,
-    /// Whether a second run gave the same trace. `None` if the seed was run only once.
+    /// Whether a second run gave the same trace. `None` if there was none, or if it timed out.
     pub repetition: Option<SecondRun>,
 }
 

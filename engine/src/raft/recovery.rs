@@ -204,6 +204,7 @@ impl RecoverRaft<'_> {
         let members = machine.position().await?.membership;
         let SalvagedLog { log, problem } = self.salvage_log().await?;
         let log_damaged = problem.is_some();
+        let applied_before = machine.applied();
         let last_logged = log.as_ref().and_then(|log| log.head.last);
 
         // Check the source, create the marker file, and then load the metadata into the state.
@@ -238,6 +239,10 @@ impl RecoverRaft<'_> {
         let (Some(last), Some((cluster, _))) =
             (position.last, meta::cluster(&view).map_err(io::Error::other)?)
         else {
+            // Let the node start again, unless the replay applied entries: they may be uncommitted.
+            if matches!(source, RecoverySource::Own) && machine.applied() == applied_before {
+                self.unmark().await?;
+            }
             return Err(RecoveryError::Nothing);
         };
         let counters = meta::counters(&view).map_err(io::Error::other)?;

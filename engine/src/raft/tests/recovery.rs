@@ -207,3 +207,18 @@ async fn an_interrupted_restore_starts_again_from_the_backup() {
     cluster.write(register(3)).await;
     assert_eq!(registered(cluster.node(1)), 2);
 }
+
+#[tokio::test]
+async fn a_node_starts_after_a_recovery_found_no_metadata() {
+    let mut cluster = Cluster::start(1).await;
+    let address = cluster.kill(NodeId(1)).await;
+
+    // A start on an empty disk creates Raft files without metadata.
+    cluster.wipe(NodeId(1));
+    cluster.start_node(NodeId(1), address).await;
+    cluster.kill(NodeId(1)).await;
+
+    let outcome = cluster.recover(1, RecoverySource::Own).await;
+    assert!(matches!(outcome, Err(RecoveryError::Nothing)), "{outcome:?}");
+    cluster.start_node(NodeId(1), address).await;
+}

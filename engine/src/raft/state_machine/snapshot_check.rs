@@ -66,22 +66,30 @@ impl StateMachine {
         loop {
             // Wait for a request, or until the next regular check is due.
             let _ = timeout(CHECK_INTERVAL, self.0.requests.check.notified()).await;
-            let verification = self.verify_snapshot().await.inspect_err(|error| {
-                tracing::error!(%error, "the metadata snapshot on this node's disk is damaged; writing a new one");
-            });
-
-            if !self.snapshot_includes(self.0.requests.required_index.load(Ordering::Relaxed)) {
-                self.0.requests.replace.store(true, Ordering::Relaxed);
-            }
-            if self.0.requests.replace.swap(false, Ordering::Relaxed) || verification.is_err() {
-                let mut builder = self.clone().get_snapshot_builder().await;
-                if let Err(error) = builder.build_snapshot().await {
-                    tracing::error!(%error, "cannot write a new metadata snapshot; trying again");
-                    self.0.requests.check.notify_one();
-                }
-            }
-
+            self.check_snapshot().await;
             sleep(PAUSE).await;
+        }
+    }
+
+    /// Replaces the snapshot file if it is damaged or too old, or if a new one was requested.
+    pub(super) async fn check_snapshot(&self) {
+        let verification = self.verify_snapshot().await.inspect_err(|error| {
+            tracing::error!(
+                %error,
+                "the metadata snapshot on this node's disk is damaged; writing a new one"
+            );
+        });
+
+        let requests = &self.0.requests;
+        let is_too_old = !self.snapshot_includes(requests.required_index.load(Ordering::Relaxed));
+        let is_requested = requests.replace.swap(false, Ordering::Relaxed);
+        if is_requested || is_too_old || verification.is_err() {
+            let mut builder = self.clone().get_snapshot_builder().await;
+            if let Err(error) = builder.build_snapshot().await {
+                tracing::error!(%error, "cannot write a new metadata snapshot; trying again");
+                requests.replace.fetch_or(is_requested, Ordering::Relaxed);
+                requests.check.notify_one();
+            }
         }
     }
 

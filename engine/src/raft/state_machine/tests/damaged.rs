@@ -216,3 +216,25 @@ async fn damage_that_shows_late_ends_the_node_and_is_restored_at_the_next_start(
     );
     assert_eq!(open().await.unwrap().applied(), None);
 }
+
+#[tokio::test]
+async fn a_requested_snapshot_is_retried_after_a_failure() {
+    let directory = tempfile::tempdir().unwrap();
+    let world = World::production("test");
+    let stores = Arc::new(MemoryStores::default());
+    let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::open(directory.path()).unwrap());
+    let mut machine =
+        StateMachine::open(&world.scope, disk, stores, Default::default()).await.unwrap();
+    apply_all(&mut machine, vec![entry(1, Tick)]).await;
+
+    // A directory in the snapshot's place fails the first attempt.
+    let path = directory.path().join("raft/snapshot");
+    fs::create_dir_all(&path).unwrap();
+    machine.supersede_log(&io::Error::other("on purpose"));
+    machine.check_snapshot().await;
+    assert!(machine.current_snapshot().is_none());
+
+    fs::remove_dir(&path).unwrap();
+    machine.check_snapshot().await;
+    assert!(machine.current_snapshot().is_some());
+}

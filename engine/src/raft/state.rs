@@ -224,10 +224,39 @@ async fn wait_until_consistent(
 }
 
 /// Stores the state, and notifies the receivers if it has changed.
-fn publish(states: &watch::Sender<RaftState>, state: RaftState) {
+fn publish(states: &watch::Sender<RaftState>, mut state: RaftState) {
     states.send_if_modified(|current| {
+        // Keep the first failure. Other tasks report failures that openraft does not know of.
+        state.running = current.running.and(state.running);
+
         let has_changed = *current != state;
         *current = state;
         has_changed
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_state_does_not_clear_a_failure() {
+        let state = RaftState {
+            is_leader: false,
+            term: 1,
+            leader: None,
+            members: Vec::new(),
+            applied: 0,
+            cluster_time: ClusterTime(0),
+            cluster: None,
+            settings: None,
+            level: FormatLevel::default(),
+            running: Ok(()),
+        };
+        let states = watch::Sender::new(state.clone());
+
+        states.send_modify(|state| state.running = Err(RaftFailure::Storage));
+        publish(&states, state);
+        assert_eq!(states.borrow().running, Err(RaftFailure::Storage));
+    }
 }

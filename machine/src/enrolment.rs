@@ -100,10 +100,13 @@ impl HostOptions {
 
     /// Fails if an option differs from the value with which the machine joined.
     pub fn check_same(&self, file: &MachineFile) -> Result<(), Failure> {
+        // If the name was taken, the cluster shortened it and appended the host's id.
+        let is_own_name =
+            |name: &str| file.name == name || file.name == format!("{name:.40}-{}", file.id);
         let options = [
             ("--address", self.address.is_some_and(|address| address != file.address)),
             ("--port", self.port.is_some_and(|port| port != file.port)),
-            ("--name", self.name.as_ref().is_some_and(|name| !file.name.starts_with(name))),
+            ("--name", self.name.as_ref().is_some_and(|name| !is_own_name(name))),
             ("--zone", self.zone.as_ref().is_some_and(|zone| *zone != file.zone)),
             ("--rack", self.rack.as_ref().is_some_and(|rack| *rack != file.rack)),
             (
@@ -441,5 +444,28 @@ impl<'d> Enrolment<'d> {
             directory.note(format_args!("warning: {warning}"));
         }
         Ok(file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn example() -> MachineFile {
+        toml::from_str(include_str!("../../docs/examples/machine.toml")).unwrap()
+    }
+
+    #[test]
+    fn a_name_matches_only_itself_or_its_numbered_form() {
+        let is_same = |option: &str, name: &str| {
+            let options = HostOptions { name: Some(option.to_owned()), ..HostOptions::default() };
+            options.check_same(&MachineFile { id: 7, name: name.to_owned(), ..example() }).is_ok()
+        };
+
+        assert!(is_same("oak", "oak"));
+        assert!(is_same("oak", "oak-7"));
+        assert!(is_same(&"a".repeat(50), &format!("{}-7", "a".repeat(40))));
+        assert!(!is_same("oak", "oakland"));
+        assert!(!is_same("oak", "oak-8"));
     }
 }

@@ -137,6 +137,20 @@ fn is_obsolete_key(refusal: &Refusal) -> bool {
     )
 }
 
+/// Returns the first `count` ports above the machine's port that none of its nodes uses.
+fn free_ports(file: &MachineFile, count: usize) -> Result<Vec<u16>, Failure> {
+    let is_free = |port: &u16| file.nodes.iter().all(|node| node.port != *port);
+    let ports: Vec<u16> = (file.port..=u16::MAX).skip(1).filter(is_free).take(count).collect();
+    if ports.len() < count {
+        return Err(Failure::new(
+            FailureKind::Usage,
+            format_args!("too few ports above {} are free for the new disks", file.port),
+        )
+        .hint("lower `port` in machine.toml"));
+    }
+    Ok(ports)
+}
+
 /// A node to which the cluster has not assigned an id yet.
 #[derive(Clone, Debug)]
 struct NewNode {
@@ -219,9 +233,8 @@ impl<'d> Enrolment<'d> {
             self.warnings.extend(disk.check_space(self.file.reserve())?);
         }
 
-        let used_ports: Vec<u16> = self.file.nodes.iter().map(|node| node.port).collect();
-        let free_ports = (self.file.port + 1..=u16::MAX).filter(|port| !used_ports.contains(port));
-        for (disk, port) in new_disks.into_iter().zip(free_ports) {
+        let ports = free_ports(&self.file, new_disks.len())?;
+        for (disk, port) in new_disks.into_iter().zip(ports) {
             self.nodes.push(NewNode { role: Role::Storage, port, disk: Some(disk), home: None });
         }
         Ok(())
@@ -453,6 +466,15 @@ mod tests {
 
     fn example() -> MachineFile {
         toml::from_str(include_str!("../../docs/examples/machine.toml")).unwrap()
+    }
+
+    #[test]
+    fn disks_are_refused_if_the_ports_run_out() {
+        let ports = |port, count| free_ports(&MachineFile { port, ..example() }, count).ok();
+
+        assert_eq!(ports(u16::MAX - 1, 1), Some(vec![u16::MAX]));
+        assert_eq!(ports(u16::MAX - 1, 2), None);
+        assert_eq!(ports(u16::MAX, 1), None);
     }
 
     #[test]

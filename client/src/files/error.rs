@@ -161,7 +161,10 @@ pub enum ClientError {
         what: String,
     },
     /// The source of an upload delivered more or fewer bytes than the size that it had reported.
-    #[error("the source has {given} bytes instead of {said}")]
+    #[error(
+        "the source has {}{given} bytes instead of {said}",
+        if given > said { "at least " } else { "" }
+    )]
     SourceSize {
         /// Size of the source in bytes, as reported when the upload began.
         said: u64,

@@ -107,10 +107,10 @@ impl<S: Source> Chunker<S> {
         // A source of known size must deliver exactly that many bytes. After the last chunk, probe
         // for one more byte.
         if let Some(size) = self.declared_size {
-            let matches_size = length == expected_length
-                && (expected_length > 0 || self.read(1).await?.is_empty());
-            if !matches_size {
-                return Err(ClientError::SourceSize { said: size, given: self.bytes_read });
+            let is_too_long = expected_length == 0 && !self.read(1).await?.is_empty();
+            if length != expected_length || is_too_long {
+                let given = self.bytes_read + u64::from(is_too_long);
+                return Err(ClientError::SourceSize { said: size, given });
             }
         }
         if length == 0 {
@@ -237,7 +237,7 @@ mod tests {
         }
 
         let world = World::production("test");
-        for declared_size in [0, 99, 101] {
+        for (declared_size, size) in [(0, "at least 1"), (99, "at least 100"), (101, "100")] {
             let source = Liar(declared_size, Bytes::from(vec![1; 100]));
             let mut chunker = Chunker::new(
                 source,
@@ -250,7 +250,8 @@ mod tests {
             while matches!(outcome, Ok(Some(_))) {
                 outcome = chunker.next().await;
             }
-            assert!(matches!(outcome, Err(ClientError::SourceSize { .. })), "{declared_size}");
+            let message = format!("the source has {size} bytes instead of {declared_size}");
+            assert_eq!(outcome.err().map(|error| error.to_string()), Some(message));
         }
     }
 }

@@ -123,6 +123,6 @@ fn a_copy_fails_if_a_recovery_has_lost_the_bytes_of_its_open_source() {
         $DFS meta recover --config $node/node.toml --from $LOCAL/backup
         $DFS cluster restart metadata-1 --dir $DFS_CLUSTER
         is 50000 tail -n 1 f; exec 4>copy
-        fails Input/output python3 -c 'import os; os.copy_file_range(3, 4, 100000)'"#,
+        fails Input/output python3 "$TESTS/extended/mount/faults/copy_range.py""#,
     );
 }
